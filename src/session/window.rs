@@ -48,6 +48,8 @@ struct Transfer {
     sent_at: u64,
     /// Its own bytes, and those that were ahead of it.
     queued_bytes: usize,
+    /// When the first of those were sent.
+    queued_since: u64,
 }
 
 impl Window {
@@ -70,7 +72,9 @@ impl Window {
 
         self.used_bytes += bytes;
         let queued_bytes = self.used_bytes;
-        self.transfers.push_back(Transfer { sequence, bytes, sent_at: now, queued_bytes });
+        let queued_since = self.transfers.front().map_or(now, |first| first.sent_at);
+        let transfer = Transfer { sequence, bytes, sent_at: now, queued_bytes, queued_since };
+        self.transfers.push_back(transfer);
     }
 
     /// Forgets the transfers, of which nothing more may be heard.
@@ -101,10 +105,13 @@ impl Window {
                 return;
             }
 
-            let time = age.saturating_sub(self.latency).max(PERIOD / GROWTH_MAX);
+            // The link has carried the queued bytes in this time, or in less.
+            let time = now.saturating_sub(first.queued_since + self.latency);
+            let time = time.max(PERIOD / GROWTH_MAX);
             let carried = (first.queued_bytes as u64).saturating_mul(PERIOD + self.latency) / time;
-            let carried = carried as usize;
-            self.size_bytes = if time <= PERIOD { self.size_bytes.max(carried) } else { carried };
+
+            let kept_bytes = if age <= PERIOD + self.latency { self.size_bytes } else { 0 };
+            self.size_bytes = kept_bytes.max(carried as usize);
             self.used_bytes -= first.bytes;
             self.measured_at = now;
             self.transfers.pop_front();
@@ -163,7 +170,11 @@ mod tests {
                 let case =
                     format!("{transfer_ms} ms per MB, {round_trip_ms} ms: {used}, {wait_ms}");
                 let wait_max_ms = transfer_ms.max(1100) + round_trip_ms;
-                assert!(used > 0.8 && wait_ms <= wait_max_ms, "{case}");
+                assert!(wait_ms <= wait_max_ms, "{case}");
+
+                // Changes that exceed the period may travel one at a time.
+                let idle_ms = if transfer_ms > 1000 { round_trip_ms } else { 0 };
+                assert!(used > 0.8 * transfer_ms as f64 / (transfer_ms + idle_ms) as f64, "{case}");
             }
         }
     }
