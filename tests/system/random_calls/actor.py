@@ -11,6 +11,7 @@ import functools
 import operator
 import os
 import pickle
+import signal
 import socket
 import struct
 import traceback
@@ -75,6 +76,7 @@ class Actor:
         self.directory = directory
         self.host = "h"
         self.slots: dict[str, int] = {}
+        self.pipe_ends: tuple[int, ...] = ()
         self.connection: socket.socket | None = None
 
     def _serve(self) -> NoReturn:
@@ -121,6 +123,18 @@ class Actor:
 
     def exit(self, code: str) -> NoReturn:
         os._exit(int(code))
+
+    def pipe(self) -> None:
+        """Makes the pipe of a pipeline. As in a shell, its commands keep their exit status."""
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        self.pipe_ends = os.pipe()
+
+    def connect(self, *standard: str) -> None:
+        """Closes the pipe, except as the standard input (`0`) or output (`1`)."""
+        for number in map(int, standard):
+            os.dup2(self.pipe_ends[number], number)
+        for end in self.pipe_ends:
+            os.close(end)
 
     def open(self, slot: str, name: str, flags: str, mode: str) -> Inode:
         """Opens a file. If the slot is in use, replaces its descriptor as `exec 3>file` does."""

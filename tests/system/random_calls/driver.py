@@ -24,6 +24,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from inspector import is_spilled
@@ -60,21 +61,31 @@ class Driver:
         self.threads = without_lingering(self.count_threads()) + CONNECTIONS_KEPT
 
     def play(self, plan: Plan) -> None:
+        with self.playing(plan):
+            pass
+
+    @contextmanager
+    def playing(self, plan: Plan) -> Iterator[str]:
+        """Plays a plan, and yields its directory before that is removed."""
         self.plans_played += 1
         directory = f"{PARENTS.get(plan.place, '')}calls{self.plans_played}"
         self.stage = Stage(self.cluster, plan.place, directory)
         self.cluster.ask("make", directory, plan.place)
 
-        for call in plan.calls:
-            self.stage.run(call)
-        self.stage.end_all()
+        self.perform(plan)
         self.count_coverage()
 
         self.eventually(lambda: self.difference_of_hosts(directory, plan.place))
         self.read_as_each_user(plan.place)
+        yield directory
 
         self.cluster.ask("remove", directory, plan.place)
         self.eventually(lambda: excess(without_lingering(self.open_resources()), self.baseline))
+
+    def perform(self, plan: Plan) -> None:
+        for call in plan.calls:
+            self.stage.run(call)
+        self.stage.end_all()
 
     def read_as_each_user(self, place: Place) -> None:
         """Has each user try every name, so that a wrong final mode is found too."""

@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import subprocess
 import zlib
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -62,6 +63,9 @@ class Inspector(Actor):
                 found[name] = File(mode, status.st_uid, status.st_size, summarize(path / name))
         return found
 
+    def status(self, host: str) -> str:
+        return subprocess.run(["keepfs", "status", host], capture_output=True, text=True).stdout
+
     def locks(self, host: str) -> list[dict]:
         return json.loads(Path(host, ".keepfs/locks.json").read_bytes())
 
@@ -89,7 +93,10 @@ def is_spilled(owned: object, other: object) -> bool:
 
 def summarize(path: Path) -> str:
     try:
-        data = path.read_bytes()
+        return summary(path.read_bytes())
     except OSError as error:
         return error_name(error)
+
+
+def summary(data: bytes) -> str:
     return f"{len(data)} bytes of {distinct(data)}, CRC {zlib.crc32(data):x}"

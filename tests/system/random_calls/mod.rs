@@ -1,5 +1,5 @@
 //! Random calls of several processes and two users, judged by invariants instead of a model of
-//! the right result. `driver.py` lists the invariants.
+//! the right result. `driver.py` lists the invariants, and `faults.py` adds restarts and crashes.
 
 use crate::support::seeds;
 use crate::system::restarts::run_on;
@@ -8,6 +8,8 @@ use crate::system::restarts::run_on;
 const SEEDS_OF_COMMIT: u64 = 200;
 /// These write through a descriptor whose draft has an ended successor, which few seeds do.
 const TELLING_SEEDS: &str = "1584 1807";
+/// The same as `SEEDS_OF_COMMIT`, for each kind of fault.
+const FAULTY_SEEDS_OF_COMMIT: u64 = 100;
 
 fn play(arguments: &str) {
     let kinds = ["observer", "replica"];
@@ -25,4 +27,28 @@ fn no_sequence_of_calls_stops_the_daemon_or_shows_a_private_file() {
     if seeds::is_long() || seeds::of_commit() != 1 {
         play(&format!("--first {} --count {SEEDS_OF_COMMIT}", seeds::of_commit()));
     }
+}
+
+fn play_with_faults(fault: &str, fixed_seeds: &str) {
+    let play = |seeds: &str| {
+        let kinds = ["observer", "replica"];
+        run_on(&kinds, "../random_calls/faults", &|| format!("CALLS='{fault} {seeds}'"));
+    };
+
+    play(fixed_seeds);
+    if seeds::is_long() || seeds::of_commit() != 1 {
+        play(&format!("--first {} --count {FAULTY_SEEDS_OF_COMMIT}", seeds::of_commit()));
+    }
+}
+
+/// K1, K2, F13. The further seeds restart within `install`, and before a producer is killed.
+#[test]
+fn restarts_at_random_requests_change_no_result() {
+    play_with_faults("restart", "--count 12 --also 29 31 37 63");
+}
+
+/// K5, F2, F12, F15. The further seeds crash within a truncating `open`, and after one.
+#[test]
+fn a_crash_at_a_random_request_changes_no_file_in_silence() {
+    play_with_faults("crash", "--count 12 --also 19 29 65 71");
 }
