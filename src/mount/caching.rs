@@ -85,7 +85,9 @@ impl MountCore {
 
     /// Inode number zero, unlike ENOENT, lets the kernel cache that a name does not exist.
     pub(super) fn reply_negative_entry(&self, reply: ReplyEntry, ttl: Duration) {
-        let ttl = ttl.min(self.read_lease.ttl());
+        let may_cache = self.channel.forgets_absences.load(Ordering::Relaxed);
+        let ttl = if may_cache { ttl.min(self.read_lease.ttl()) } else { TTL_NONE };
+
         reply.entry_with_ttls(&TTL_NONE, &ttl, &attr::negative_entry(), GENERATION);
     }
 

@@ -2,16 +2,21 @@
 //!
 //! The encoding is the [`VERSION`] and the CRC-32 of the rest, both little-endian, and then a
 //! [`SavedMount`] in bincode. Each part defines its own share. A change to any of those types needs
-//! a new version, and a decoder for the old one.
+//! a new version, and a decoder for the old one. A new part needs neither, as a [`Trailer`].
+//!
+//! The functions that save take their structures apart without `..`. A new field then does not
+//! compile until it is saved, or left out for a stated reason.
 
 use crate::cluster::kept_session::KeptSession;
-use crate::mount::Mount;
 use crate::mount::backup::snapshots::SavedSnapshotInodes;
 use crate::mount::commands::SavedCommand;
-use crate::mount::drafts::{Progress, Successors, versions};
+use crate::mount::drafts::deferred_unlinks::SavedUnlinks;
+use crate::mount::drafts::saved::{DraftDetails, Successors};
+use crate::mount::drafts::scratch::SavedScratchFiles;
+use crate::mount::drafts::{Progress, versions};
 use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
-use crate::mount::handles::saved::{SavedHandles, SpillRights};
+use crate::mount::handles::saved::{HandleDetails, SavedHandles, SpillRights};
 use crate::mount::history::views::SavedView;
 use crate::mount::holdings::{HoldingsFile, LockKind, Record};
 use crate::mount::invalidate::catch_up::SavedCache;
@@ -20,6 +25,7 @@ use crate::mount::locks::saved::SavedLocks;
 use crate::mount::pending::request_timeout::TimeLeft;
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::tickets::saved::SavedTickets;
+use crate::mount::{Mount, MountCore};
 use crate::procfs::processes::process_of;
 use crate::tree::{LockOwner, Tree, Zxid};
 use bincode::config::standard;
@@ -59,6 +65,16 @@ pub(super) struct SavedFiles {
     /// From release 0.1.8 on.
     spill_rights: Trailer<SpillRights>,
     successors: Trailer<Successors>,
+    /// From release 0.1.9 on.
+    details: Trailer<Details>,
+}
+
+#[derive(Default, Encode, Decode)]
+struct Details {
+    handles: HandleDetails,
+    drafts: DraftDetails,
+    scratch_files: SavedScratchFiles,
+    unlinks: SavedUnlinks,
 }
 
 /// A field at the end of the encoding, which earlier releases do not write.
@@ -81,6 +97,7 @@ bincode::impl_borrow_decode!(Trailer<Vec<Progress>>);
 bincode::impl_borrow_decode!(Trailer<versions::Table>);
 bincode::impl_borrow_decode!(Trailer<SpillRights>);
 bincode::impl_borrow_decode!(Trailer<Successors>);
+bincode::impl_borrow_decode!(Trailer<Details>);
 
 /// What the keeper needs to answer requests as the successor would.
 #[derive(Default, Encode, Decode)]
@@ -153,28 +170,57 @@ impl Mount {
         tree: &Tree,
         waiters: &[WaiterInfo],
     ) -> SavedMount {
-        let mut commands = self.core.commands.save();
-        for handle in self.core.handles.all() {
+        #[rustfmt::skip]
+        let Mount {
+            core, locks, tickets, ephemerals, snapshots, past_views,
+            // The successor raises the events by comparing the saved cache with its tree.
+            inotify: _,
+            // Their requests fail (K4), and the spool is on the disk.
+            streams: _, spool: _, backup_controls: _, history_requests: _,
+            // The successor has its own.
+            listings: _, exit_watch: _, parking: _,
+        } = self;
+        #[rustfmt::skip]
+        let MountCore {
+            handles, commands, drafts, scratch_files, versions, deferred_unlinks, cache,
+            // The successor finds what these have left undone in the tree and the holdings.
+            orphans: _, close_reports: _, lock_hazards: _, abandoned: _, cleanup: _,
+            // Their requests have ended, or are among the `waiters`.
+            invalidation: _, read_lease: _, pending: _,
+            // The successor has its own.
+            cluster: _, view: _, mountpoint: _, channel: _, threads: _, hooks: _,
+        } = &**core;
+
+        let mut commands = commands.save();
+        for handle in handles.all() {
             commands.extend(handle.command.as_ref().map(|opener| opener.save(handle.fh)));
         }
 
-        let drafts = self.core.drafts.all().into_iter();
+        let progress = drafts.all().iter().map(|it| it.progress.lock().clone()).collect();
+        let mut details = Details {
+            handles: HandleDetails::default(),
+            drafts: drafts.save_details(),
+            scratch_files: scratch_files.save(),
+            unlinks: deferred_unlinks.save(),
+        };
+
         SavedMount {
             session,
             cache: SavedCache::of(self, tree),
-            snapshot_inodes: self.snapshots.inodes.save(),
-            past_views: self.past_views.save(),
+            snapshot_inodes: snapshots.inodes.save(),
+            past_views: past_views.save(),
             files: SavedFiles {
-                handles: self.core.handles.save(),
-                kernel: self.core.cache.save(),
-                locks: self.locks.save(tree),
-                tickets: self.tickets.save(waiters),
-                ephemerals: self.ephemerals.save(),
+                handles: handles.save(&mut details.handles),
+                kernel: cache.save(),
+                locks: locks.save(tree),
+                tickets: tickets.save(waiters),
+                ephemerals: ephemerals.save(),
                 commands: Trailer(Some(commands)),
-                drafts: Trailer(Some(drafts.map(|it| it.progress.lock().clone()).collect())),
-                versions: Trailer(Some(self.core.versions.save())),
-                spill_rights: Trailer(Some(self.core.handles.save_spill_rights())),
-                successors: Trailer(Some(self.core.drafts.save_successors())),
+                drafts: Trailer(Some(progress)),
+                versions: Trailer(Some(versions.save())),
+                spill_rights: Trailer(Some(handles.save_spill_rights())),
+                successors: Trailer(Some(drafts.save_successors())),
+                details: Trailer(Some(details)),
             },
         }
     }
@@ -211,11 +257,16 @@ impl Mount {
     /// Restores the open files, before the first request and after subscribing to changes.
     pub(super) fn restore_files(&self, files: SavedFiles) {
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
-        self.core.handles.restore(files.handles, commands, files.spill_rights.0);
+        let details = files.details.0.unwrap_or_default();
+
+        self.core.handles.restore(files.handles, commands, files.spill_rights.0, details.handles);
         self.core.handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
         self.core.restore_drafts(files.drafts.0.unwrap_or_default());
         self.core.drafts.restore_successors(&files.successors.0.unwrap_or_default());
+        self.core.drafts.restore_details(details.drafts);
+        self.core.scratch_files.restore(details.scratch_files);
+        self.core.deferred_unlinks.restore(details.unlinks);
         self.core.restore_versions(files.versions.0.unwrap_or_default());
         self.locks.restore(files.locks);
         self.tickets.restore(files.tickets);
@@ -231,9 +282,14 @@ impl Mount {
         let open = BTreeSet::from_iter(records.filter_map(Record::file).map(|file| file.fh));
 
         let commands = self.core.commands.restore(files.commands.0.unwrap_or_default());
-        handles.restore(files.handles.writers(), commands, files.spill_rights.0);
+        let details = files.details.0.unwrap_or_default();
+        handles.restore(files.handles.writers(), commands, files.spill_rights.0, details.handles);
         handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
+
+        // The deferred unlinks are dropped: their files stay, because no new one has followed.
+        self.core.drafts.restore_details(details.drafts);
+        self.core.scratch_files.restore(details.scratch_files);
 
         // Nobody has seen whether their writers were killed meanwhile.
         self.core.restore_drafts(files.drafts.0.unwrap_or_default());

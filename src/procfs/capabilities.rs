@@ -46,6 +46,7 @@ impl Privileges {
 }
 
 /// What lets a thread open files beyond those of its uid and gid.
+#[derive(Clone, bincode::Encode, bincode::Decode)]
 pub(crate) struct FileRights {
     pub groups: Vec<u32>,
     /// The owners whose files it may read, whatever their mode.

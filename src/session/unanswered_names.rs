@@ -5,6 +5,8 @@
 //! hosts may see the new name already, and change what lies behind it. The mount does not show such
 //! a change before the reply.
 //!
+//! The same holds for a directory's permissions: until the reply, the kernel lets the old users in.
+//!
 //! Only earlier replies keep a reply's entry hidden, so such waits form no cycle.
 
 use super::PathEffect;
@@ -51,20 +53,29 @@ impl UnansweredNames {
             if let Change::Added { parent, ino, .. } | Change::Replaced { parent, new: ino, .. } =
                 *change
             {
-                let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
-                let effect = match self.is_of_observer && leads_on {
-                    true => PathEffect::Any,
-                    false => PathEffect::of_name(tree, parent, ino),
-                };
-
-                self.names.push(match effect {
-                    PathEffect::LeadsTo(inodes) => NewName { index, inodes, first_hidden: None },
-                    PathEffect::Any => {
-                        NewName { index, inodes: BTreeSet::new(), first_hidden: Some(index) }
-                    }
-                });
+                self.add(tree, parent, ino);
             }
         }
+
+        for &directory in tree.access_changes() {
+            self.add(tree, directory, directory);
+        }
+    }
+
+    fn add(&mut self, tree: &Tree, parent: Ino, ino: Ino) {
+        let index = tree.zxid();
+        let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
+        let effect = match self.is_of_observer && leads_on {
+            true => PathEffect::Any,
+            false => PathEffect::of_name(tree, parent, ino),
+        };
+
+        self.names.push(match effect {
+            PathEffect::LeadsTo(inodes) => NewName { index, inodes, first_hidden: None },
+            PathEffect::Any => {
+                NewName { index, inodes: BTreeSet::new(), first_hidden: Some(index) }
+            }
+        });
     }
 
     /// Forgets the names whose replies have left.
@@ -121,6 +132,13 @@ mod tests {
         assert!(hides(|it| it.rename("/v2/f", "/g"), |it| it.write("/g", "x")));
         assert!(hides(MKDIR, |it| it.make("/d/f", NewNode::File, 0o644)));
         assert!(hides(CREATE, |it| it.write("/g", "x")));
+    }
+
+    /// C1, M1
+    #[test]
+    fn a_change_in_a_closed_directory_is_hidden_until_the_reply() {
+        const CLOSE: Step = |it| it.chmod("/v2", 0o700);
+        assert!(hides(CLOSE, WRITE) && !hides(CLOSE, CREATE));
     }
 
     #[test]

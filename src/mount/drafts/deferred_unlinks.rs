@@ -5,6 +5,7 @@
 
 use crate::mount::{Caller, MountCore};
 use crate::tree::{Command, Ino, Name};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,7 +30,43 @@ pub(in crate::mount) struct DeferredUnlink {
     pub at: Instant,
 }
 
+#[derive(Default, Encode, Decode)]
+pub(in crate::mount) struct SavedUnlinks {
+    unlinks: Vec<SavedUnlink>,
+    reads: VecDeque<(u32, Ino)>,
+}
+
+#[derive(Encode, Decode)]
+struct SavedUnlink {
+    caller: Caller,
+    parent: Ino,
+    name: Name,
+    ino: Ino,
+}
+
 impl DeferredUnlinks {
+    /// Takes the removals, which this daemon then no longer carries out.
+    pub fn save(&self) -> SavedUnlinks {
+        let DeferredUnlinks { by_thread, reads } = self;
+        let save = |DeferredUnlink { caller, parent, name, ino, at: _ }| SavedUnlink {
+            caller,
+            parent,
+            name,
+            ino,
+        };
+
+        let unlinks = std::mem::take(&mut *by_thread.lock()).into_values().map(save).collect();
+        SavedUnlinks { unlinks, reads: reads.lock().clone() }
+    }
+
+    /// Their time begins again, because their threads had to wait for this daemon.
+    pub fn restore(&self, SavedUnlinks { unlinks, reads }: SavedUnlinks) {
+        for SavedUnlink { caller, parent, name, ino } in unlinks {
+            self.defer(DeferredUnlink { caller, parent, name, ino, at: Instant::now() });
+        }
+        *self.reads.lock() = reads;
+    }
+
     pub fn note_read(&self, thread: u32, ino: Ino) {
         let mut reads = self.reads.lock();
         reads.truncate(READS_KEPT - 1);

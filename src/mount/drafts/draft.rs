@@ -45,12 +45,12 @@ pub(in crate::mount) struct Draft {
     pub(super) producers: Mutex<Producers>,
     /// The draft that its script has begun by truncating the file again.
     pub(super) successor: Mutex<Option<Arc<Draft>>>,
-    allowance: Mutex<Option<Allowance>>,
+    pub(super) allowance: Mutex<Option<Allowance>>,
 }
 
 /// What a draft may grow to without asking the cluster.
 #[derive(Clone, Copy)]
-struct Allowance {
+pub(super) struct Allowance {
     size: u64,
     stored: u64,
     since: Instant,
@@ -299,6 +299,13 @@ impl Draft {
         progress.content = Content::empty();
         *self.allowance.lock() = None;
         true
+    }
+
+    /// Notes that the tree has its hold, in `session`.
+    pub fn note_held(&self, session: Option<SessionId>) {
+        let mut progress = self.progress.lock();
+        progress.session = session;
+        progress.is_held = true;
     }
 
     /// Notes that the cluster has just granted `need` and `headroom` bytes more.

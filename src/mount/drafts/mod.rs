@@ -8,6 +8,7 @@ mod draft;
 mod last_close;
 mod reports;
 pub(super) mod rules;
+pub(super) mod saved;
 pub(super) mod scratch;
 mod script;
 pub(super) mod versions;
@@ -19,7 +20,6 @@ use crate::mount::handles::Handle;
 use crate::procfs::processes::{process_of, with_ancestors};
 use crate::tree::{Ino, Purpose, Tree};
 use crate::util::clock::wall_clock;
-use bincode::{Decode, Encode};
 use fuser::Errno;
 use parking_lot::Mutex;
 use reports::Unsaved;
@@ -41,10 +41,6 @@ pub(super) struct Drafts {
     /// Set once the mount cannot wait for a quorum any more.
     pub is_stopping: AtomicBool,
 }
-
-/// The handle of each draft's successor, by its own handle.
-#[derive(Default, Encode, Decode)]
-pub(super) struct Successors(BTreeMap<u64, u64>);
 
 impl Drafts {
     pub fn new() -> Drafts {
@@ -82,18 +78,6 @@ impl Drafts {
         }
 
         self.open.lock().insert((draft.handle.ino, draft.handle.fh), draft);
-    }
-
-    pub fn save_successors(&self) -> Successors {
-        let link = |draft: Arc<Draft>| Some((draft.handle.fh, draft.successor()?.handle.fh));
-        Successors(self.all().into_iter().filter_map(link).collect())
-    }
-
-    pub fn restore_successors(&self, saved: &Successors) {
-        for draft in self.all() {
-            let fh = saved.0.get(&draft.handle.fh);
-            *draft.successor.lock() = fh.and_then(|fh| self.get(draft.handle.ino, *fh));
-        }
     }
 
     /// Returns the draft that a handle reads and writes: its own, or the successor of that.
@@ -201,6 +185,9 @@ impl MountCore {
     pub(super) fn restore_drafts(&self, saved: Vec<Progress>) {
         for progress in saved.into_iter().filter(|it| it.outcome != Some(Ok(()))) {
             if let Some(handle) = self.handles.get(progress.fh) {
+                if progress.place.is_none() && progress.outcome.is_none() {
+                    self.handles.note_draft(handle.ino, progress.truncation);
+                }
                 self.drafts.insert(Draft::new(handle, progress));
             }
         }

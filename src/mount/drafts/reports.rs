@@ -9,6 +9,7 @@ use crate::procfs;
 use crate::procfs::last_close::KILLED;
 use crate::tree::{Ino, SessionId};
 use crate::util::escape;
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,39 @@ pub(super) struct Unsaved {
     at: Instant,
 }
 
+#[derive(Encode, Decode)]
+pub(super) struct SavedUnsaved {
+    path: String,
+    why: String,
+    full_path: String,
+    age: Duration,
+}
+
+impl Unsaved {
+    pub(super) fn save(&self) -> SavedUnsaved {
+        let Unsaved { file, full_path, at } = self;
+        let UnsavedFile { path, why } = file.clone();
+
+        SavedUnsaved { path, why, full_path: full_path.clone(), age: at.elapsed() }
+    }
+}
+
+impl SavedUnsaved {
+    pub(super) fn restore(self) -> Unsaved {
+        let SavedUnsaved { path, why, full_path, age } = self;
+        Unsaved { file: UnsavedFile { path, why }, full_path, at: Instant::now() - age }
+    }
+}
+
 impl MountCore {
+    /// Reports a file that a writer has truncated under an earlier daemon, and that is unchanged.
+    pub(in crate::mount) fn report_untruncated(&self, ino: Ino) {
+        if self.drafts.of_file(ino).is_empty() {
+            let paths = Paths::of(&self.cluster.tree(), ino, None);
+            self.report_unsaved(paths, "the daemon has stopped meanwhile");
+        }
+    }
+
     /// Drops a draft, and reports its file as unsaved. Its further requests fail.
     pub(in crate::mount) fn lose(&self, draft: &Draft, errno: Errno, why: &str) {
         if !draft.fail(errno) {

@@ -13,6 +13,7 @@ use crate::procfs::programs::Trait;
 use crate::procfs::{self, hidden};
 use crate::tree::{Ino, NewName, Publish, Purpose, Refusal, SessionId, WriteCommand};
 use crate::util::{escape, temporary_names};
+use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,11 +23,14 @@ const RENAMED_WITHIN: Duration = Duration::from_secs(3);
 /// How long an editor's file stays after its last use.
 const EDITORS_KEPT_FOR: Duration = Duration::from_secs(3600);
 
-/// What this daemon has seen of the files. Those of its predecessor are judged by their names.
+/// What this daemon has seen of the files. After a crash, they are judged by their names.
 #[derive(Default)]
 pub(in crate::mount) struct ScratchFiles(Mutex<BTreeMap<Ino, Fate>>);
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Default, Encode, Decode)]
+pub(in crate::mount) struct SavedScratchFiles(BTreeMap<Ino, Fate>);
+
+#[derive(Clone, Copy, PartialEq, Encode, Decode)]
 enum Fate {
     OfEditor,
     /// It becomes a znode, at the latest when the script or program that has made it ends.
@@ -35,6 +39,16 @@ enum Fate {
     },
     /// Its writer was killed, or another file has replaced it.
     Dropped,
+}
+
+impl ScratchFiles {
+    pub fn save(&self) -> SavedScratchFiles {
+        SavedScratchFiles(self.0.lock().clone())
+    }
+
+    pub fn restore(&self, saved: SavedScratchFiles) {
+        self.0.lock().extend(saved.0);
+    }
 }
 
 pub(in crate::mount) fn is_editor(thread: u32) -> bool {

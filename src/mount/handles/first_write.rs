@@ -4,6 +4,7 @@
 //! beginning. So the truncation is dropped and the handle is lost, until that write is repeated.
 
 use super::handle::FirstWrite;
+use super::notes::Note;
 use super::{Handle, Handles, NEVER};
 use crate::mount::holdings::Record;
 use std::sync::atomic::Ordering;
@@ -50,6 +51,7 @@ impl Handles {
 
         if let Some(truncation) = open.and_then(|open| open.truncation.take()) {
             table.bind_truncators(handle.ino, truncation.session, Some(NEVER));
+            table.remove_note(Note::Truncation { ino: handle.ino });
         }
     }
 

@@ -8,13 +8,14 @@ use crate::mount::Caller;
 use crate::mount::view::View;
 use crate::procfs::capabilities::FileRights;
 use crate::tree::{Attributes, Ino, SetAttributes, Tree};
+use bincode::{Decode, Encode};
 use fuser::Errno;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const READABLE_BY_ALL: u32 = 0o444;
 
 /// The attributes that say who may open a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(in crate::mount) struct Access {
     mode: u32,
     uid: u32,
@@ -43,21 +44,39 @@ impl Access {
     }
 }
 
+#[derive(Encode, Decode)]
 pub(in crate::mount) struct Grant {
     opener: Caller,
     /// Those of the opener, which may exit before the file is read.
     rights: Option<FileRights>,
-    /// What the `open` was checked against.
-    access: Access,
+    /// What the `open` was checked against. A crash loses it.
+    access: Option<Access>,
     /// The last generation that was found readable, or 0. A later `chmod` does not revoke it.
     generation: AtomicU64,
+}
+
+impl Clone for Grant {
+    fn clone(&self) -> Grant {
+        let generation = self.generation.load(Ordering::Relaxed).into();
+        Grant { rights: self.rights.clone(), generation, ..*self }
+    }
 }
 
 impl Grant {
     /// `generation` is `None` if the opener may read only a draft, which has this `access`.
     pub fn new(opener: Caller, access: Access, generation: Option<u64>) -> Grant {
         let rights = FileRights::of(opener.pid, opener.uid);
-        Grant { opener, rights, access, generation: generation.unwrap_or(0).into() }
+        Grant { opener, rights, access: Some(access), generation: generation.unwrap_or(0).into() }
+    }
+
+    /// Returns the opener's uid and gid for the journal, where no value is 0.
+    pub(super) fn to_word(&self) -> u64 {
+        !(u64::from(self.opener.uid) << 32 | u64::from(self.opener.gid))
+    }
+
+    pub(super) fn from_word(word: u64) -> Grant {
+        let opener = Caller { uid: (!word >> 32) as u32, gid: !word as u32, pid: 0 };
+        Grant { opener, rights: None, access: None, generation: 0.into() }
     }
 
     /// Fails unless the handle may read the file's current version.
@@ -72,7 +91,7 @@ impl Grant {
         // An owner could change the mode, and may have done so through this descriptor.
         let shown = view.effective(file);
         let is_allowed_by = |rights| self.opener.may_open_with(rights, &shown, libc::O_RDONLY);
-        let is_allowed = Access::of(&file) == self.access
+        let is_allowed = Some(Access::of(&file)) == self.access
             || file.uid == self.opener.uid
             || self.opener.may_surely_open(&shown, libc::O_RDONLY)
             || self.rights.as_ref().is_some_and(is_allowed_by);

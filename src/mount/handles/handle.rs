@@ -84,7 +84,7 @@ pub struct Handle {
 }
 
 /// How far the closing of an open file has come. It only advances.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(in crate::mount) enum Closing {
     #[default]
     Open,
@@ -97,6 +97,7 @@ pub(in crate::mount) enum Closing {
 }
 
 /// What is needed to recognize a repeated first write, and to run it.
+#[derive(Clone, Encode, Decode)]
 pub(super) struct FirstWrite {
     pub truncation: Truncation,
     pub length: usize,

@@ -10,6 +10,7 @@ mod first_write;
 pub(super) mod grant;
 mod handle;
 mod held_locks;
+mod notes;
 pub(crate) mod orphans;
 pub(crate) mod reply;
 pub(crate) mod saved;
@@ -21,6 +22,7 @@ use crate::tree::{Ino, Name, SessionId};
 use bincode::{Decode, Encode};
 use foldhash::{HashMap, HashSet};
 use held_locks::HeldLock;
+use notes::Note;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,10 +49,11 @@ struct Table {
     released: HashSet<Ino>,
     /// Recent barriers by thread, newest first. See [`Handles::note_barrier`].
     barriers: VecDeque<(u32, Instant)>,
-    /// The readers, while a persistent mount is served.
+    /// The readers and the notes, while a persistent mount is served.
     journal: Option<Journal>,
-    /// The versions that the readers of atomic files have begun, for the journal.
-    generations: HashMap<u64, u64>,
+    notes: HashMap<Note, u64>,
+    /// By thread, the inode that it was opening for writing when the predecessor crashed.
+    lost_opens: HashMap<u32, Ino>,
     holdings: Holdings,
     /// What waits for the removal of each handle.
     after_removal: HashMap<u64, Vec<Box<dyn FnOnce() + Send>>>,
@@ -113,6 +116,8 @@ impl Handles {
         if table.released.contains(&handle.ino) {
             return None;
         }
+
+        table.lost_opens.remove(&handle.opener);
         table.last_fh += 1;
         handle.fh = table.last_fh;
         Some(table.insert(handle))
@@ -171,13 +176,19 @@ impl Handles {
         let Some(open) = table.open.get_mut(&handle.ino) else { return };
         open.fresh.retain(FreshHandle::is_fresh);
         open.fresh.push(FreshHandle { handle: Arc::clone(handle), since: Instant::now() });
+
+        table.set_note(Note::Opening { thread: handle.opener }, handle.ino.0);
     }
 
     /// Records that `thread` has requested the inode's attributes. This never happens within an
     /// `open`, so its handles are no longer fresh.
     pub fn note_getattr(&self, ino: Ino, thread: u32) {
-        if let Some(open) = self.table.lock().open.get_mut(&ino) {
+        let mut table = self.table.lock();
+        table.take_lost_open(ino, thread);
+
+        if let Some(open) = table.open.get_mut(&ino) {
             open.fresh.retain(|fresh| fresh.handle.opener != thread);
+            table.note_opened(ino, thread);
         }
     }
 
@@ -188,7 +199,10 @@ impl Handles {
         let fresh = &mut table.open.get_mut(&ino)?.fresh;
 
         let index = fresh.iter().position(|it| it.handle.opener == opener && it.is_fresh())?;
-        Some(fresh.swap_remove(index).handle)
+        let handle = fresh.swap_remove(index).handle;
+
+        table.remove_note(Note::Opening { thread: opener });
+        Some(handle)
     }
 
     pub fn defer_truncation(&self, handle: &Handle, truncation: Truncation) {
@@ -203,6 +217,8 @@ impl Handles {
     pub fn take_truncation(&self, ino: Ino, session: Option<SessionId>) -> Option<Truncation> {
         let mut table = self.table.lock();
         let truncation = table.open.get_mut(&ino)?.truncation.take()?;
+        table.note_taken(ino, truncation);
+
         if truncation.session.is_some() && truncation.session != session {
             // The session may resume, but a later write would lack the truncation.
             table.bind_truncators(ino, truncation.session, Some(NEVER));
@@ -218,6 +234,7 @@ impl Handles {
         if let Some(open) = table.open.get_mut(&ino) {
             open.truncation = Some(truncation);
             table.bind_truncators(ino, None, truncation.session);
+            table.note_deferred(ino, truncation);
         }
     }
 
@@ -334,7 +351,7 @@ impl Table {
 
         let handle = Arc::new(handle);
         self.handles.insert(handle.fh, Arc::clone(&handle));
-        self.record(&handle);
+        self.note_inserted(&handle);
         if self.has_open_file_records(handle.ino) {
             self.record_open_file(&handle);
         }
@@ -344,14 +361,16 @@ impl Table {
     fn remove(&mut self, fh: u64) -> Option<Ino> {
         self.holdings.close(fh);
         let handle = self.handles.remove(&fh)?;
-        self.record(&handle);
 
         let ino = handle.ino;
         let open = self.open.get_mut(&ino)?;
         open.writers -= usize::from(handle.is_writable());
         open.locks.retain(|lock| lock.fh != fh);
+        open.fresh.retain(|fresh| fresh.handle.fh != fh);
         open.handles -= 1;
-        if open.handles > 0 {
+
+        self.note_removed(&handle);
+        if self.open[&ino].handles > 0 {
             return None;
         }
 
@@ -369,6 +388,7 @@ impl Table {
         let session = truncation.session.map_or(0, |session| session.0);
         handle.truncates.store(true, Ordering::Release);
         handle.truncation_session.store(session, Ordering::Release);
+        self.note_deferred(handle.ino, truncation);
     }
 
     fn note_barrier(&mut self, pid: u32) {

@@ -1,31 +1,27 @@
-//! The open-file table across a restart: saved at a handover, and journaled for a crash.
+//! The open-file table at a handover.
 //!
 //! Requests for a handle that is not carried over fail with EIO. That is how backup streams,
 //! spooled files and backup requests fail, none of which could be continued.
 
+use super::grant::Grant;
+use super::handle::FirstWrite;
 use super::held_locks::HeldLock;
+use super::notes::Note;
 use super::strategy_save::{SaveProgress, StrategySave};
-use super::{FreshHandle, Handle, HandleKind, Handles, NEVER, Table, Truncation};
+use super::{Closing, FreshHandle, Handle, HandleKind, Handles, OpenInode, Table, Truncation};
+use crate::cluster::snapshots::Snapshot;
 use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::commands::Opener;
 use crate::mount::control::Text;
 use crate::mount::handles::Takeover;
 use crate::mount::history::REQUEST_FILE;
-use crate::mount::holdings::OpenFile;
-use crate::mount::journal::Journal;
-use crate::tree::{Ino, Name, SessionId, Tree};
+use crate::tree::{Ino, Name, SessionId};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-
-/// Each daemon of a mount numbers its handles from a multiple of 2 to this power.
-const GENERATION_SHIFT: u32 = 44;
-/// Marks the key under which the journal has the version that a handle reads.
-const VERSION_KEY: u64 = 1 << 63;
 
 #[derive(Encode, Decode)]
 pub(crate) struct SavedHandles(Vec<SavedHandle>);
@@ -34,7 +30,24 @@ pub(crate) struct SavedHandles(Vec<SavedHandle>);
 #[derive(Encode, Decode)]
 pub(in crate::mount) struct SpillRights(HashMap<u64, SpillRight>);
 
-/// The fields of a [`Handle`], and what its inode records about it.
+/// By handle.
+#[derive(Default, Encode, Decode)]
+pub(in crate::mount) struct HandleDetails(HashMap<u64, Details>);
+
+/// The fields of a [`Handle`] that releases before 0.1.9 do not save.
+#[derive(Default, Encode, Decode)]
+struct Details {
+    reads_draft_of: Option<u64>,
+    grant: Option<Grant>,
+    writes_in_place: bool,
+    position: u64,
+    lookalikes: usize,
+    closing: Closing,
+    stored_as: Option<Snapshot>,
+    first_write: Option<FirstWrite>,
+}
+
+/// The other fields of a [`Handle`], and what its inode records about it.
 #[derive(Encode, Decode)]
 struct SavedHandle {
     fh: u64,
@@ -90,7 +103,7 @@ impl Handles {
 
     /// Saves the table and stops journaling. The writers also enter the holdings, where the keeper
     /// records their closes if no daemon comes in time.
-    pub(crate) fn save(&self) -> SavedHandles {
+    pub(in crate::mount) fn save(&self, details: &mut HandleDetails) -> SavedHandles {
         let mut table = self.table.lock();
         let writers = table.handles.values().filter(|handle| handle.is_writable());
         for fh in Vec::from_iter(writers.map(|handle| handle.fh)) {
@@ -99,7 +112,9 @@ impl Handles {
 
         table.journal = None;
         table.holdings.file = None;
-        SavedHandles(table.handles.values().filter_map(|handle| table.save(handle)).collect())
+        SavedHandles(
+            table.handles.values().filter_map(|handle| table.save(handle, details)).collect(),
+        )
     }
 
     pub(in crate::mount) fn restore(
@@ -107,6 +122,7 @@ impl Handles {
         saved: SavedHandles,
         mut commands: HashMap<u64, Opener>,
         spill_rights: Option<SpillRights>,
+        HandleDetails(mut details): HandleDetails,
     ) {
         let mut table = self.table.lock();
         for handle in saved.0 {
@@ -114,7 +130,10 @@ impl Handles {
                 Some(SpillRights(all)) => all.get(&handle.fh).copied().unwrap_or(SpillRight::None),
                 None => SpillRight::Anywhere,
             };
-            table.restore(commands.remove(&handle.fh), spill_right, handle);
+            let guessed = Details { writes_in_place: !handle.is_fresh, ..Details::default() };
+            let details = details.remove(&handle.fh).unwrap_or(guessed);
+
+            table.restore(commands.remove(&handle.fh), spill_right, handle, details);
         }
     }
 
@@ -122,134 +141,84 @@ impl Handles {
         let entitled = self.all().into_iter().filter(|it| it.spill_right != SpillRight::None);
         SpillRights(entitled.map(|it| (it.fh, it.spill_right)).collect())
     }
-
-    /// Inserts a handle of an earlier daemon, unless it is in the table.
-    pub(crate) fn reopen(&self, fh: u64, handle: Handle) {
-        let mut table = self.table.lock();
-        if !table.handles.contains_key(&fh) {
-            table.insert(Handle { fh, ..handle });
-        }
-    }
-
-    /// Reopens the files that a crashed daemon had open for reading. Tickets are left out, because
-    /// `flock` on one would no longer join its queue.
-    pub(crate) fn recover(&self, journal: &Journal, tree: &Tree, session: Option<SessionId>) {
-        let kept = BTreeSet::from_iter(session.into_iter().flat_map(|it| tree.kept_for(it)));
-
-        let journal = journal.read();
-        for (&fh, &ino) in journal.range(..VERSION_KEY) {
-            let ino = Ino(ino);
-            let is_linked = tree.attributes(ino).is_some_and(|file| file.links > 0);
-            if (is_linked || kept.contains(&ino)) && tree.ticket(ino).is_none() {
-                self.reopen(fh, Handle::new(ino, libc::O_RDONLY, None, HandleKind::File));
-                let version = journal.get(&(fh | VERSION_KEY));
-                self.table.lock().generations.extend(version.map(|it| (fh, *it)));
-            }
-        }
-    }
-
-    /// Journals which version of an atomic file a reader has begun.
-    pub(crate) fn record_generation(&self, fh: u64, generation: u64) {
-        let Table { journal, handles, generations, .. } = &mut *self.table.lock();
-        if handles.contains_key(&fh) && generations.insert(fh, generation) != Some(generation) {
-            let all = || readers(handles.values(), generations);
-            journal.iter_mut().for_each(|it| it.set(fh | VERSION_KEY, generation, all));
-        }
-    }
-
-    pub(crate) fn recorded_generation(&self, fh: u64) -> Option<u64> {
-        self.table.lock().generations.get(&fh).copied()
-    }
-
-    /// Reopens a file through which a lock is held, unless it was saved. Its writes then fail,
-    /// because a deferred truncation or the state of a mapping may be lost.
-    pub(crate) fn recover_locked(&self, file: OpenFile, kind: HandleKind) {
-        let mode = if file.flags & libc::O_ACCMODE == libc::O_RDONLY {
-            libc::O_RDONLY
-        } else {
-            libc::O_WRONLY
-        };
-        let mut handle = Handle::new(file.ino, mode, None, kind);
-        handle.opener = file.opener;
-        if handle.is_writable() {
-            handle.truncation_session = NEVER.0.into();
-        }
-
-        self.reopen(file.fh, handle);
-    }
-
-    /// Journals the readers from now on. New handles get numbers that no earlier `generation` used.
-    pub(crate) fn start_journal(&self, mut journal: Journal, generation: u64) {
-        let mut table = self.table.lock();
-        journal.replace(&readers(table.handles.values(), &table.generations));
-        table.journal = Some(journal);
-        table.last_fh = generation << GENERATION_SHIFT;
-    }
-}
-
-fn is_reader(handle: &Handle) -> bool {
-    matches!(handle.kind, HandleKind::File) && !handle.is_writable()
-}
-
-fn readers<'a>(
-    handles: impl Iterator<Item = &'a Arc<Handle>>,
-    generations: &foldhash::HashMap<u64, u64>,
-) -> Vec<(u64, u64)> {
-    let files = handles.filter(|handle| is_reader(handle)).map(|handle| (handle.fh, handle.ino.0));
-    files.chain(generations.iter().map(|(fh, it)| (fh | VERSION_KEY, *it))).collect()
 }
 
 impl Table {
-    /// Journals that `handle` was just inserted or removed.
-    pub(super) fn record(&mut self, handle: &Handle) {
-        self.generations.remove(&handle.fh);
-        if let Some(journal) = self.journal.as_mut().filter(|_| is_reader(handle)) {
-            let ino = self.handles.get(&handle.fh).map_or(0, |open| open.ino.0);
-            journal.set(handle.fh, ino, || readers(self.handles.values(), &self.generations));
-        }
-    }
+    /// It names every field, so that a new one does not compile until it is saved or left out.
+    fn save(&self, handle: &Handle, details: &mut HandleDetails) -> Option<SavedHandle> {
+        #[rustfmt::skip]
+        let Handle {
+            fh, ino, flags, session, kind, created, opener, strategy, direct, last_full_read,
+            takeover, reads_draft_of, grant, writes_in_place, position, lookalikes, closing,
+            stored_as, truncates, lock_session, truncation_session, first_write,
+            // These have parts of their own in the saved state.
+            command: _, spill_right: _,
+            // The keeper invalidates the size that the kernel has.
+            settled_generation: _,
+            // It matters only to `is_fresh`.
+            used: _,
+        } = handle;
+        // The successor counts the handles again, and finds the orphans in the tree.
+        let OpenInode { truncation, fresh, locks, handles: _, writers: _, orphan: _ } =
+            &self.open[ino];
 
-    fn save(&self, handle: &Handle) -> Option<SavedHandle> {
-        let kind = match &handle.kind {
+        let kind = match kind {
             HandleKind::File => SavedKind::File,
             HandleKind::Ticket => SavedKind::Ticket,
-            HandleKind::Control(text) if handle.ino != REQUEST_FILE => {
+            HandleKind::Control(text) if *ino != REQUEST_FILE => {
                 SavedKind::Control(Arc::clone(text))
             }
             _ => return None,
         };
 
-        let open = &self.open[&handle.ino];
-        let save_strategy = |save: &StrategySave| SavedStrategy {
-            path: save.path.clone(),
-            progress: save.progress.lock().clone(),
+        let save_strategy = |StrategySave { path, progress }: &StrategySave| SavedStrategy {
+            path: path.clone(),
+            progress: progress.lock().clone(),
         };
         // Barriers are not saved, so neither is a read that one may have outdated.
         let last_barrier = self.barriers.front().map(|(_, at)| *at);
-        let read = handle.last_full_read.lock().clone().filter(|(_, at)| Some(*at) > last_barrier);
+        let read = last_full_read.lock().clone().filter(|(_, at)| Some(*at) > last_barrier);
+
+        let own_details = Details {
+            reads_draft_of: *reads_draft_of,
+            grant: grant.clone(),
+            writes_in_place: writes_in_place.load(Ordering::Relaxed),
+            position: position.load(Ordering::Relaxed),
+            lookalikes: *lookalikes,
+            closing: *closing.lock(),
+            stored_as: stored_as.get().cloned(),
+            first_write: first_write.get().cloned(),
+        };
+        details.0.insert(*fh, own_details);
 
         Some(SavedHandle {
-            fh: handle.fh,
-            ino: handle.ino,
-            flags: handle.flags,
-            session: handle.session,
+            fh: *fh,
+            ino: *ino,
+            flags: *flags,
+            session: *session,
             kind,
-            created: handle.created.lock().clone(),
-            opener: handle.opener,
-            strategy: handle.strategy.as_deref().map(save_strategy),
-            direct: handle.direct,
+            created: created.lock().clone(),
+            opener: *opener,
+            strategy: strategy.as_deref().map(save_strategy),
+            direct: *direct,
             last_full_read: read.map(|(data, at)| SavedRead { data, age: at.elapsed() }),
-            takeover: *handle.takeover.lock(),
-            is_fresh: open.fresh.iter().any(|it| it.handle.fh == handle.fh && it.is_fresh()),
-            truncates: handle.truncates(),
-            lock_session: handle.lock_session.load(Ordering::Acquire),
-            truncation_session: handle.truncation_session.load(Ordering::Acquire),
-            truncation: open.truncation,
-            lock: open.locks.iter().find(|lock| lock.fh == handle.fh).cloned(),
+            takeover: *takeover.lock(),
+            is_fresh: fresh.iter().any(|it| it.handle.fh == *fh && it.is_fresh()),
+            truncates: truncates.load(Ordering::Acquire),
+            lock_session: lock_session.load(Ordering::Acquire),
+            truncation_session: truncation_session.load(Ordering::Acquire),
+            truncation: *truncation,
+            lock: locks.iter().find(|lock| lock.fh == *fh).cloned(),
         })
     }
 
-    fn restore(&mut self, command: Option<Opener>, spill_right: SpillRight, saved: SavedHandle) {
+    fn restore(
+        &mut self,
+        command: Option<Opener>,
+        spill_right: SpillRight,
+        saved: SavedHandle,
+        details: Details,
+    ) {
         let now = Instant::now();
         let restore_strategy = |SavedStrategy { path, progress }| {
             Box::new(StrategySave { path, progress: Mutex::new(progress) })
@@ -272,25 +241,32 @@ impl Table {
             direct: saved.direct,
             last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
             takeover: saved.takeover.into(),
-            reads_draft_of: None,
-            grant: None,
-            lookalikes: 0,
+            reads_draft_of: details.reads_draft_of,
+            grant: details.grant,
+            lookalikes: details.lookalikes,
             settled_generation: None,
-            writes_in_place: (!saved.is_fresh).into(),
-            position: 0.into(),
-            closing: Mutex::default(),
-            stored_as: Default::default(),
+            writes_in_place: details.writes_in_place.into(),
+            position: details.position.into(),
+            closing: details.closing.into(),
+            stored_as: details.stored_as.map_or_else(OnceLock::new, OnceLock::from),
             spill_right,
             used: (!saved.is_fresh).into(),
             truncates: saved.truncates.into(),
             lock_session: saved.lock_session.into(),
             truncation_session: saved.truncation_session.into(),
-            first_write: Default::default(),
+            first_write: details.first_write.map_or_else(OnceLock::new, OnceLock::from),
         });
 
         let open = self.open.entry(saved.ino).or_default();
         open.truncation = saved.truncation;
         open.locks.extend(saved.lock);
         open.fresh.extend(saved.is_fresh.then_some(FreshHandle { handle, since: now }));
+
+        if let Some(truncation) = saved.truncation {
+            self.note_deferred(saved.ino, truncation);
+        }
+        if saved.is_fresh {
+            self.set_note(Note::Opening { thread: saved.opener }, saved.ino.0);
+        }
     }
 }

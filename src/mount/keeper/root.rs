@@ -9,6 +9,9 @@
 //! A path through the root asks for the same attributes. It had better wait there than in the
 //! LOOKUP that follows: that holds the directory's lock, for which other callers wait unkillably,
 //! and it can only fail with EINTR. The requests are alike, but the caller's kernel stack differs.
+//! So does that of `opendir` and `cd`. They wait too, because a program that has opened the root
+//! may take a failed listing for an empty one.
+//!
 //! A keeper that may not read stacks answers only the service manager.
 
 use crate::cluster::READ_LEASE;
@@ -19,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// The kernel's function that checks the directories on a path.
 const PATH_WALK: &str = "link_path_walk";
+/// A part of the name of those that check the permissions of a path's last inode too.
+const PERMISSION_CHECK: &str = "permission";
 
 pub(super) struct Root {
     pub replies: RootReplies,
@@ -32,7 +37,7 @@ pub(super) struct Root {
 pub(super) enum Purpose {
     /// The thread is not asleep yet, or was not examined.
     Undecided,
-    /// It resolves a path through the root, or may do so.
+    /// It opens the root or resolves a path through it, or may do so.
     PassesThrough,
     UsesRoot,
 }
@@ -57,14 +62,14 @@ impl Purpose {
         match procfs::kernel_stack_may_wait(thread) {
             Some(stack) if stack.contains(PATH_WALK) => Purpose::PassesThrough,
             Some(stack) if !stack.contains("fuse") => Purpose::Undecided,
-            Some(_) => Purpose::UsesRoot,
-            None if is_service_manager(thread) => Purpose::UsesRoot,
-            None => Purpose::PassesThrough,
+            Some(stack) if !stack.contains(PERMISSION_CHECK) => Purpose::UsesRoot,
+            _ if is_service_manager(thread) => Purpose::UsesRoot,
+            _ => Purpose::PassesThrough,
         }
     }
 }
 
 /// The daemon's exit has made this process a child of process 1, or of a user's manager.
-fn is_service_manager(thread: u32) -> bool {
+pub(super) fn is_service_manager(thread: u32) -> bool {
     thread != 0 && thread == std::os::unix::process::parent_id()
 }

@@ -58,6 +58,8 @@ pub struct FuseChannel {
     pub device: OnceLock<String>,
     /// Whether the kernel allows shared mappings of files opened for direct I/O (since Linux 6.6).
     pub maps_direct_files: AtomicBool,
+    /// Whether the kernel was seen to obey the invalidation of a negative entry.
+    pub(crate) forgets_absences: AtomicBool,
     /// The flags that the daemon has asked for at INIT, and the kernel has granted.
     pub capabilities: AtomicU64,
 }

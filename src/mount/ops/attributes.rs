@@ -94,6 +94,9 @@ impl Mount {
         if let Err(errno) = self.check_settable(caller, ino, &args) {
             return reply.error(errno);
         }
+        if args.is_truncation_at_open(fh) && self.core.handles.take_lost_open(ino, caller.pid) {
+            return reply.error(Errno::EIO);
+        }
         let Some(current) = self.core.cluster.tree().attributes(ino) else {
             return self.setattr_unlinked(ino, &args.to_set(false), reply);
         };
@@ -114,18 +117,7 @@ impl Mount {
         if let Some(size) = args.size
             && (self.spool.is_spooled(&current) || self.spool.takes(ino, size))
         {
-            let handle = fh.and_then(|fh| self.core.handles.get(fh));
-            if self.spool.refuses(caller, ino, handle.as_deref(), size) {
-                self.spool.note_cut(ino);
-                return reply.error(Errno::EFBIG);
-            }
-
-            let emptied = Attributes { size: 0, ..current };
-            let session = self.core.cluster.session();
-            return self.apply_truncation(caller, ino, session, move |mount, it| match it {
-                Ok(_) => mount.spool.resize(caller, emptied, size, reply),
-                Err(failure) => reply.error(errno::of_failure(failure)),
-            });
+            return self.resize_spooled(caller, current, size, fh, reply);
         }
 
         if args.mode.or(args.uid).or(args.gid).is_some() && self.keeps_access(caller, ino) {
@@ -140,6 +132,33 @@ impl Mount {
             }),
             None => self.setattr_in_tree(caller, current, args, fh, reply),
         }
+    }
+
+    fn resize_spooled(
+        self: &Arc<Self>,
+        caller: Caller,
+        current: Attributes,
+        size: u64,
+        fh: Option<u64>,
+        reply: ReplyAttr,
+    ) {
+        let ino = current.ino;
+        if let Err(errno) = self.spool.check_fences(ino) {
+            return reply.error(errno);
+        }
+
+        let handle = fh.and_then(|fh| self.core.handles.get(fh));
+        if self.spool.refuses(caller, ino, handle.as_deref(), size) {
+            self.spool.note_cut(ino);
+            return reply.error(Errno::EFBIG);
+        }
+
+        let emptied = Attributes { size: 0, ..current };
+        let session = self.core.cluster.session();
+        self.apply_truncation(caller, ino, session, move |mount, it| match it {
+            Ok(_) => mount.spool.resize(caller, emptied, size, reply),
+            Err(failure) => reply.error(errno::of_failure(failure)),
+        });
     }
 
     fn setattr_in_tree(
@@ -302,7 +321,7 @@ impl Mount {
             Ok(_) => {
                 end.into_iter().for_each(|end| mount.core.cache.mapped.zeroed(ino, end, u64::MAX));
                 if end == Some(0) {
-                    mount.spool.note_emptied(ino);
+                    mount.note_emptied(ino);
                 }
                 mount.reply_attributes(ino, reply);
             }

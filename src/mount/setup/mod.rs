@@ -6,6 +6,7 @@
 //!
 //! A `persistent` mount can instead be left to the next daemon (`hand_over`, `take_over`).
 
+mod absences;
 mod attach;
 mod chown_root;
 mod guarded;
@@ -243,6 +244,9 @@ fn serve(
         let _ = ended_sender.send(());
     };
     threads.spawn_blocking("mount-session", serve)?;
+    if let Some(pinned) = pin(mount, mountpoint) {
+        absences::test_kernel(&mount.core, pinned);
+    }
 
     let mut handle = MountHandle {
         mount: Arc::clone(mount),

@@ -5,11 +5,14 @@ use crate::error::Error;
 use crate::mount::keeper::Contact;
 use crate::mount::kernel::device::DEVICE;
 use crate::procfs::mountinfo::{MountInfo, TYPE, all, at};
+use crate::tree::CONTROL_NAME;
 use crate::util::statvfs;
 use crate::util::threads;
 use crossbeam_channel::bounded;
+use std::ffi::OsStr;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -36,7 +39,7 @@ pub fn check(point: &Path, is_restart: bool) -> Result<(), Error> {
     check_device(point)?;
 
     let has_keepfs = at(point).is_some_and(|mounted| mounted.kind == TYPE);
-    if has_keepfs && (is_restart || probe(point) == MountHealth::Stale) {
+    if has_keepfs && (is_restart || probe_daemon(point) == MountHealth::Stale) {
         return Ok(());
     }
     check_vacant(point)
@@ -83,7 +86,7 @@ fn ensure_directory(mountpoint: &Path) -> Result<PathBuf, Error> {
     let failed = |problem: String| Error::Mount { path: mountpoint.to_owned(), problem };
     let absolute = std::path::absolute(mountpoint).map_err(|error| failed(error.to_string()))?;
     loop {
-        match probe(&absolute) {
+        match probe_daemon(&absolute) {
             MountHealth::Responsive => break,
             MountHealth::Stale => {}
             MountHealth::Unresponsive => {
@@ -138,6 +141,16 @@ pub fn is_stale(path: &Path) -> bool {
 
 /// Time that a mount has to respond to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Like [`probe`], but waits for the daemon of a keepfs, whose keeper answers for the root alone.
+fn probe_daemon(path: &Path) -> MountHealth {
+    match probe(path) {
+        MountHealth::Responsive if at(path).is_some_and(|mounted| mounted.kind == TYPE) => {
+            probe(&path.join(OsStr::from_bytes(CONTROL_NAME)))
+        }
+        health => health,
+    }
+}
 
 /// Probes the filesystem with `statvfs`, which the kernel never caches. Cached attributes can
 /// outlive the daemon by a long time.

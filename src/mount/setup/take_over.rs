@@ -242,6 +242,7 @@ fn restore(
     match files {
         Some(files) if !is_expired => mount.restore_files(files),
         files => {
+            core.handles.begin_recovery(&readers);
             match files {
                 Some(files) => mount.restore_remaining_files(files, progress.zxid),
                 None => mount.recover_locks(),
@@ -253,7 +254,8 @@ fn restore(
                 mount.recover_waits(&inherited.waits);
             }
 
-            core.handles.recover(&readers, &core.cluster.frozen(), session);
+            let untruncated = core.handles.recover(&readers, &core.cluster.frozen(), session);
+            untruncated.into_iter().for_each(|ino| core.report_untruncated(ino));
             core.recover_versions();
             mount.close_lost_flocks(&inherited.waits);
         }

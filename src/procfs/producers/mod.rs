@@ -6,6 +6,8 @@
 //! status cannot be learned makes the snapshot suspect, unless the mount has the option
 //! `trust_producers`.
 
+pub(crate) mod saved;
+
 use crate::procfs::ancestry::Member;
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::pipes::{self, Pipe};
@@ -47,7 +49,7 @@ pub struct Producers {
 }
 
 /// How a producer's data reaches the output, and so what counts as its failure.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, bincode::Encode, bincode::Decode)]
 enum Route {
     /// It writes a stream itself.
     Direct,

@@ -138,7 +138,7 @@ impl Tree {
     }
 
     /// Returns whether the session holds the locks of all fences on the inode and its ancestors.
-    pub(in crate::tree) fn passes_fences(&self, ino: Ino, session: SessionId) -> bool {
+    pub(crate) fn passes_fences(&self, ino: Ino, session: SessionId) -> bool {
         let is_lock = self.attributes(ino).is_some_and(|found| found.role.has_tickets());
         if is_lock || self.locks.ticket(ino).is_some() {
             return true;

@@ -3,10 +3,13 @@
 //! The kernel keeps one mode for an inode, and checks each `open` against that. While processes see
 //! different versions, it may be the mode of any of them, so OPEN checks again.
 
-use crate::mount::drafts::Draft;
+use crate::cluster::graft::explain;
+use crate::mount::drafts::{Draft, Progress};
 use crate::mount::handles::grant::{Access, Grant};
+use crate::mount::kernel::errno;
+use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
-use crate::tree::{Attributes, Ino, NOBODY};
+use crate::tree::{Attributes, Command, Ino, NOBODY, Reserve, SetAttributes, WriteCommand};
 use fuser::Errno;
 use std::sync::Arc;
 
@@ -92,6 +95,53 @@ impl Mount {
         let generation = generation.filter(|_| !is_outdated);
         let is_needed = is_shut_out || has_other_draft || is_outdated;
         is_needed.then(|| Grant::new(opener, Access::of(file), generation))
+    }
+
+    /// Returns whether a draft may shut out some user who can open its file now.
+    pub(super) fn closes_file(&self, draft: &Draft) -> bool {
+        let file = self.core.cluster.tree().attributes(draft.handle.ino);
+
+        draft.progress.lock().place.is_none()
+            && file
+                .is_some_and(|it| Access::of(&draft.overlay(it)).gains_readers_in(Access::of(&it)))
+    }
+
+    /// Calls `done` once every host knows of the draft, so that later opens there get a grant. A
+    /// failure ends the draft.
+    ///
+    /// Only the draft's hold tells them, and nobody waits for a hold to be seen. So a change of the
+    /// file's `ctime` follows it.
+    pub(super) fn announce_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        draft: Arc<Draft>,
+        done: impl FnOnce(&Arc<Mount>, Result<(), Errno>) + Send + 'static,
+    ) {
+        let ino = draft.handle.ino;
+        let progress = draft.progress.lock();
+        let Progress { is_held, session, hold, .. } = *progress;
+        drop(progress);
+
+        let command = match is_held {
+            true => Command::SetAttributes { ino, set: SetAttributes::default() },
+            false => WriteCommand::Reserve(Reserve { ino, purpose: hold, size: 0, stored: 0 })
+                .to_command(),
+        };
+        let writer = Writer { issuer: draft.issuer.lock().clone(), ..Writer::default() };
+
+        self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {
+            match answer {
+                Ok(_) if is_held => done(mount, Ok(())),
+                Ok(_) => {
+                    draft.note_held(session.or_else(|| mount.core.last_session()));
+                    mount.announce_draft(caller, draft, done);
+                }
+                Err(failure) => {
+                    mount.core.lose(&draft, errno::of_failure(failure), &explain(failure));
+                    done(mount, Err(errno::of_failure(failure)));
+                }
+            }
+        });
     }
 
     /// The kernel does not know of root squashing.

@@ -37,6 +37,7 @@ impl Mount {
         progress.truncation = truncation;
         progress.session = truncation.session;
 
+        self.core.handles.note_draft(file.ino, truncation);
         self.core.drafts.insert_truncating(Draft::new(Arc::clone(handle), progress));
         true
     }
@@ -125,9 +126,7 @@ impl Mount {
                 }
             }
 
-            let session = session.or_else(|| mount.core.last_session());
-            draft.progress.lock().session = session;
-            draft.progress.lock().is_held = true;
+            draft.note_held(session.or_else(|| mount.core.last_session()));
             mount.try_edit(caller, draft, edit, true, done);
         });
     }
@@ -153,11 +152,17 @@ impl Mount {
             Err(errno) => reply.error(errno),
         });
 
+        let was_closing = self.closes_file(&draft);
         if set.size.is_none() && draft.set_attributes(set) {
             // The caller's own draft resumes if its successor fails.
             let own = self.core.drafts.named_by(caller.pid, ino);
             if let Some(own) = own.filter(|it| !Arc::ptr_eq(it, &draft)) {
                 own.set_attributes(set);
+            }
+
+            if !was_closing && self.closes_file(&draft) {
+                return self
+                    .announce_draft(caller, draft, |mount, it| done(mount, it.map(|()| None)));
             }
             return done(self, Ok(None));
         }

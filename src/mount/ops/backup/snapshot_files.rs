@@ -3,6 +3,7 @@
 //! A directory that is not in memory may have to be loaded from a slow disk or another replica.
 //! That happens on a thread pool, and a caller that is killed meanwhile is answered at once.
 
+use crate::cluster::READ_LEASE;
 use crate::cluster::snapshots::{Listing, SnapshotEntry, SnapshotStore};
 use crate::cluster::streams::StreamSource;
 use crate::mount::Caller;
@@ -16,7 +17,13 @@ use fuser::{Errno, FileAttr, FileHandle, FopenFlags, INodeNo};
 use fuser::{ReplyAttr, ReplyData, ReplyEntry, ReplyLseek, ReplyOpen};
 use std::io;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Returns how long the kernel may cache an entry. A crash loses the table of inodes. The kernel
+/// looks a file up again when its OPEN fails, but it sends no request to open a directory.
+fn ttl_of(entry: &SnapshotEntry) -> Duration {
+    if entry.kind == Kind::Directory { Duration::from_nanos(READ_LEASE) } else { TTL }
+}
 
 impl Snapshots {
     /// Runs `query` on the snapshot pool and passes its result to `callback`, or EINTR if the
@@ -113,7 +120,7 @@ impl Snapshots {
                 Ok(index) => {
                     let entry = &listing[index];
                     let ino = this.inodes.looked_up(&within, index, entry);
-                    reply.entry(&TTL, &snapshot_entry_attr(ino, entry), GENERATION);
+                    reply.entry(&ttl_of(entry), &snapshot_entry_attr(ino, entry), GENERATION);
                 }
                 Err(_) => {
                     reply.entry_with_ttls(&TTL_NONE, &TTL, &attr::negative_entry(), GENERATION)
@@ -130,7 +137,7 @@ impl Snapshots {
             };
         }
         self.with_entry(caller, ino, move |_, entry| match entry {
-            Ok(entry) => reply.attr(&TTL, &snapshot_entry_attr(ino, entry)),
+            Ok(entry) => reply.attr(&ttl_of(entry), &snapshot_entry_attr(ino, entry)),
             Err(errno) => reply.error(errno),
         });
     }
@@ -160,7 +167,8 @@ impl Snapshots {
             return self.list_parts(manifest, offset, page);
         }
         let Some(directory) = self.snapshot_directory(ino) else {
-            return page.error(Errno::ENOENT);
+            // The C library would take ENOENT for the end of an empty directory.
+            return page.error(Errno::ESTALE);
         };
         let within = Arc::clone(&directory);
         self.with_listing(caller, &directory, move |this, listing| {
@@ -205,7 +213,7 @@ impl Snapshots {
                 FIRST_ENTRY + index as u64,
                 &entry.name,
                 &snapshot_entry_attr(ino, entry),
-                TTL,
+                ttl_of(entry),
             ) {
                 if counts_lookups {
                     inodes.forget(ino, 1);

@@ -8,7 +8,7 @@ use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind, OpenSpooled};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, reply_empty};
-use crate::tree::{Attributes, Ino, Kind};
+use crate::tree::{Attributes, Ino, Kind, SessionId};
 use crate::util::disk_reserve;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyWrite};
 use std::io;
@@ -63,6 +63,14 @@ impl SpooledBackups {
             SpillRight::Anywhere => true,
         };
         !is_authorized && self.takes(ino, end) && self.core.node_to_spill_in(caller, ino).is_none()
+    }
+
+    /// Fails as the tree would, which does not see the changes of a spooled file.
+    pub(in crate::mount) fn check_fences(&self, ino: Ino) -> Result<(), Errno> {
+        let session = self.core.cluster.session().unwrap_or(SessionId::NONE);
+        let passes = self.core.cluster.tree().passes_fences(ino, session);
+
+        if passes { Ok(()) } else { Err(Errno::ENOLCK) }
     }
 
     /// Opens the local file of a spooled inode. Fails with EBUSY if another mount has the data, and
@@ -174,7 +182,7 @@ impl SpooledBackups {
         let this = Arc::clone(self);
         self.core.pending.pool.run(move || {
             match this.open_or_spill(caller, ino, offset + data.len() as u64) {
-                Ok(open) => open.write(caller, offset, &data, reply),
+                Ok(open) => open.write(caller, this.check_fences(ino), offset, &data, reply),
                 Err(errno) => reply.error(errno),
             }
         });
@@ -185,11 +193,13 @@ impl SpooledBackups {
     pub(crate) fn write(
         &self,
         caller: Caller,
+        ino: Ino,
         open: Arc<OpenSpooled>,
         (offset, data): (u64, Vec<u8>),
         reply: ReplyWrite,
     ) {
-        self.core.pending.pool.run(move || open.write(caller, offset, &data, reply));
+        let fences = self.check_fences(ino);
+        self.core.pending.pool.run(move || open.write(caller, fences, offset, &data, reply));
     }
 
     pub(crate) fn resize(
@@ -224,12 +234,20 @@ impl SpooledBackups {
 }
 
 impl OpenSpooled {
-    fn write(&self, caller: Caller, offset: u64, data: &[u8], reply: ReplyWrite) {
+    fn write(
+        &self,
+        caller: Caller,
+        fences: Result<(), Errno>,
+        offset: u64,
+        data: &[u8],
+        reply: ReplyWrite,
+    ) {
         self.busy.iter().for_each(|busy| busy.0.add_writer(caller.pid));
 
         let room = disk_reserve::check(self.spooled.directory(), data.len() as u64);
-        let room = room.map_err(|error| io::Error::from_raw_os_error(error.errno()));
-        if let Err(error) = room.and_then(|()| self.file.write_all_at(data, offset)) {
+        let allowed = fences.map_err(|errno| errno.code()).and(room.map_err(|it| it.errno()));
+        let allowed = allowed.map_err(io::Error::from_raw_os_error);
+        if let Err(error) = allowed.and_then(|()| self.file.write_all_at(data, offset)) {
             self.spooled.is_flawed.store(true, Ordering::Relaxed);
             if let Some(busy) = &self.busy {
                 busy.0.state.lock().flaw.get_or_insert(format!("a write failed: {error}"));

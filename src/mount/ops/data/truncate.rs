@@ -165,7 +165,7 @@ impl Mount {
         let settled = move |mount: &Arc<Mount>, settled: Result<_, Failure>| {
             match settled {
                 Ok(_) => {
-                    mount.spool.note_emptied(ino);
+                    mount.note_emptied(ino);
                     mount.core.invalidate_attributes(ino);
                 }
                 Err(_) => mount.core.handles.restore_truncation(ino, truncation),
@@ -188,6 +188,12 @@ impl Mount {
             }
             Err(failure) => settled(mount, Err(failure)),
         });
+    }
+
+    /// Notes that the truncation of a file is committed.
+    pub(in crate::mount) fn note_emptied(&self, ino: Ino) {
+        self.spool.note_emptied(ino);
+        self.core.note_saved(ino);
     }
 
     /// Returns whether a thread opens a file that it has already opened alike, and not written.

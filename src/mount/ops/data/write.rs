@@ -95,7 +95,7 @@ impl Mount {
             HandleKind::Control(_) | HandleKind::Snapshot(_) => reply.error(Errno::EBADF),
             HandleKind::Spooled(open) => {
                 let written = (args.offset, args.data.to_vec());
-                self.spool.write(caller, open.clone(), written, reply);
+                self.spool.write(caller, ino, open.clone(), written, reply);
             }
             HandleKind::BackupControl(target) => {
                 self.backup_controls.write_request(caller, target, &handle, args.data, reply);
@@ -280,7 +280,7 @@ impl Mount {
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
             Ok(Reply::Written { length, .. }) => {
                 if truncation.is_some() {
-                    mount.spool.note_emptied(ino);
+                    mount.note_emptied(ino);
                 }
                 if rest.is_empty() {
                     return mount.finish_write(handle, done + length, reply);
