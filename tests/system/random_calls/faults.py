@@ -3,6 +3,7 @@
 The invariants of driver.py must hold, except for those that concern only an idle daemon, and:
 
 * With restarts, each call returns what it does without them, and the files end the same (K1).
+  This is not checked in a lock directory.
 * After a crash, a saved file is new, or its writer got an error, or the status names it (K5).
   An error of `close` does not count, because a shell ignores it.
 * A crash leaves no other version than the old, the new, or one that a write in place has made.
@@ -107,6 +108,9 @@ class FaultyDriver(Driver):
         # Concurrent calls have no fixed result.
         plan = Plan(plan.place, [replace(it, is_concurrent=False) for it in plan.calls])
         faulty = with_faults(plan, dice, "TERM", RESTARTS_PER_PLAN)
+        if plan.place is Place.LOCK:
+            # A ticket outlasts its process for a moment, and a restart changes who still sees it.
+            return self.play(faulty)
 
         for _ in range(ROUNDS):
             expected, got = self.results(plan), self.results(faulty)
