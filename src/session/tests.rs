@@ -250,7 +250,11 @@ fn a_change_that_has_timed_out_fills_the_window_until_a_probe_has_passed() {
     assert_eq!(sent(&mut client, 5 * SECOND), [0], "a probe");
     assert!(sent(&mut client, 5 * SECOND).is_empty());
 
-    client.applied(client.session().unwrap(), 2);
+    let session = client.session().unwrap();
+    client.applied(session, 2);
+    assert!(sent(&mut client, 5 * SECOND).is_empty() && client.is_keep_alive_due(0));
+
+    client.acknowledged(session, 5 * SECOND, 5 * SECOND);
     assert_eq!(sent(&mut client, 5 * SECOND), [3]);
 }
 
