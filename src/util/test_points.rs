@@ -13,6 +13,8 @@ pub(crate) enum Point {
     CreateDispatched,
     /// The same, for a WRITE.
     WriteDispatched,
+    /// The kernel has the reply to an OPEN, and may send the SETATTR of its `O_TRUNC`.
+    OpenAnswered,
     /// The kernel has been told to open a queued ticket with a second request.
     TicketQueued,
     /// A ticket is recorded as held, and its taker has no reply yet.

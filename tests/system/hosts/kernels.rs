@@ -94,6 +94,18 @@ fn without_pidfds_nothing_is_mounted() {
     assert!(code == Some(1) && log.contains("lacks pidfd_open"), "{log}");
 }
 
+/// C1
+#[test]
+fn on_linux_7_0_a_new_file_is_found() {
+    let Some(host) = OldHost::start("absences") else { return };
+    host.mount_second("rw");
+
+    host.sh("for n in $(seq 20); do
+                 test ! -e $m/new-a$n; touch $a/new-a$n; test -e $m/new-a$n
+                 test ! -e $a/new-m$n; touch $m/new-m$n; test -e $a/new-m$n
+             done");
+}
+
 #[test]
 fn on_linux_5_10_files_and_read_only_mounts_work_and_streams_are_refused() {
     let Some(host) = OldHost::start("ino,mount_setattr,pidfd_info") else { return };

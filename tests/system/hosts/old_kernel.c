@@ -14,6 +14,7 @@
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 static int without(const char *feature) {
@@ -61,4 +62,14 @@ int open64(const char *path, int flags, ...) {
     fclose(lines);
     lseek(copy, 0, SEEK_SET);
     return copy;
+}
+
+// Linux 6.19 to 7.1 refuse to invalidate a negative entry. The tests begin such names with "new-".
+ssize_t writev(int fd, const struct iovec *parts, int count) {
+    enum { INVAL_ENTRY = 3 };
+    int names_entry = count == 4 && parts[0].iov_len == 16 && parts[2].iov_len >= 4 &&
+                      ((int *)parts[0].iov_base)[1] == INVAL_ENTRY;
+    if (names_entry && without("absences") && !memcmp(parts[2].iov_base, "new-", 4))
+        return errno = ENOENT, -1;
+    return syscall(SYS_writev, fd, parts, count);
 }

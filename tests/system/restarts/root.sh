@@ -30,6 +30,7 @@ stop
 echo new | tee o/conf o/new >/dev/null
 touch h/late 2>late.log & late=$!
 waits ls h
+waits python3 -Sc 'import os; os.open("h", os.O_RDONLY | os.O_DIRECTORY)'
 waits cat h/conf
 waits test -e h/new
 waits test -e h/.keepfs/status
@@ -47,3 +48,15 @@ chmod 777 o
 user_token=$(keepfs token --role observer --at o.data)
 (cd home; setpriv --reuid nobody --regid nogroup --clear-groups env HOME="$PWD" \
     python3 - "$user_token" <"$here/manager.py" 2>>"$work/manager.log")
+
+# The keeper's answers do not make a mount look alive to a daemon with a new data directory.
+solo() { keepfs serve --data solo.data --key key --listen 127.0.0.1:7009 --name solo \
+    --bootstrap solo=127.0.0.1:7009 --mount "$work/solo" --persistent-mount 2>>solo.log & }
+for round in old new; do
+    solo
+    pid[solo]=$!
+    soon is_ready solo
+    kill "${pid[solo]}"
+    wait "${pid[solo]}"
+    mv solo.data solo.$round
+done

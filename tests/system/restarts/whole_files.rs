@@ -68,3 +68,15 @@ fn a_directory_becomes_atomic_only_after_the_last_upgrade() {
         run_on(&["replica"], "atomic_upgrade", &release);
     }
 }
+
+/// K1, F12, F15, F19.
+#[test]
+fn a_restart_forgets_no_removal_producer_warning_or_grant() {
+    run("forgotten_state");
+}
+
+/// K5, K10.
+#[test]
+fn a_crash_changes_no_file_in_silence() {
+    run("silent_crashes");
+}

@@ -13,6 +13,7 @@ use crate::mount::ops::atomic::Unlock;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::acting_process::acting_process;
 use crate::tree::{Attributes, Ino, Kind, LockOwner, NOBODY, SessionId, Tree};
+use crate::util::test_points::Point;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyEmpty, ReplyOpen};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -242,6 +243,7 @@ impl Mount {
         }
         let attr = self.core.view.attr(&attributes);
         OpenReply::Open(reply).opened(FileHandle(handle.fh), fopen, &attr, Default::default());
+        Point::OpenAnswered.reach();
     }
 
     fn open_control(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {

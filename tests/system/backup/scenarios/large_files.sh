@@ -4,6 +4,15 @@ all=h/backup/node
 grow() { as "$1" sh -c "head -c 2M /dev/zero >>$2"; }
 spilled() { [ "$(find h.data -path '*/spilled/*' -type f | wc -l)" = "$1" ]; }
 
+# A fence protects them like small files.
+mkdir $all/fenced h/lock/fence
+keepfs role $all/fenced --fence h/lock/fence
+keepfs lock h/lock/fence -- sh -c "head -c 2M /dev/zero >$all/fenced/dump"
+fails_with 'No locks' dd if=/dev/urandom of=$all/fenced/dump count=1 conv=notrunc
+fails_with 'No locks' truncate -s 1 $all/fenced/dump
+head -c 2M /dev/zero | cmp - $all/fenced/dump
+keepfs lock h/lock/fence -- sh -c "echo >>$all/fenced/dump && rm $all/fenced/dump"
+
 # Only a user who may write `backup` gets them, even if the file is large already.
 n=$all/n
 mkdir $n

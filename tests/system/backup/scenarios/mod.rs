@@ -181,7 +181,7 @@ fn a_rename_shows_no_private_file() {
     run("observer", "private_files");
 }
 
-/// B56, M8
+/// B56, L10, M8
 #[test]
 fn files_that_outgrow_the_tree_have_limits() {
     run("replica", "large_files");
