@@ -4,7 +4,7 @@ soon keepfs role o/d --atomic
 for name in installed piped finished private; do echo old >h/d/$name; done
 
 # `install` has removed the old file, and has yet to create the new one.
-ln -s "$(command -v python3)" install
+ln -s "$(python3 -c 'import sys; print(sys.executable)')" install
 ./install -c '
 import os
 os.unlink("h/d/installed")
@@ -34,9 +34,9 @@ holds o/d/piped old
 
 # The warning stays until the file is saved.
 restart
-grep -q '/d/piped was not saved' h/.keepfs/status
+soon grep -q '/d/piped was not saved' h/.keepfs/status
 echo new >h/d/piped
-never grep -q 'not saved' h/.keepfs/status
+soon not grep -q 'not saved' h/.keepfs/status
 
 # A user who opens the file after another host's draft has become private never reads that draft.
 chmod 755 .

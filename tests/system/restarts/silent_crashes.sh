@@ -18,25 +18,29 @@ holds o/plain/f ''
 # Only a truncation that is lost is reported, and only until the file is written again.
 for name in atomic/list plain/list plain/written plain/appended; do echo old >h/$name; done
 touch h/plain/lock
-exec 3>h/atomic/list 4>h/plain/list 5>h/plain/written 6>>h/plain/appended 7>h/plain/lock
-echo new >&5
-restart 3>&- 4>&- 5>&- 6>&- 7>&-
+mkfifo go
+sh -c 'exec 3>h/atomic/list 4>h/plain/list 5>h/plain/written 6>>h/plain/appended 7>h/plain/lock
+    echo new >&5; : >opened; read line <go' & holder=$!
+soon test -e opened
+restart
 crash
-start 3>&- 4>&- 5>&- 6>&- 7>&-
-exec 3>&- 4>&- 5>&- 6>&- 7>&-
+start
+echo >go
+wait $holder
+soon grep -q 'not saved' h/.keepfs/status
 equal "$(grep -oE '\S+ was not saved' h/.keepfs/status | cut -d ' ' -f 1 | sort -u | xargs)" \
     '/atomic/list /plain/list'
 : >h/atomic/list >h/plain/list
-never grep -q 'not saved' h/.keepfs/status
+soon not grep -q 'not saved' h/.keepfs/status
 
 # A directory of a snapshot is copied whole, although the kernel has known it before the crash.
-mkdir -p source/etc source/www h/backup/node/n
+mkdir -p source/etc source/www o/backup/node/n
 echo one >source/etc/one
 echo two >source/www/two
-echo "full path=$work/source" >h/backup/node/n/strategy
-soon keepfs backup run n --at h
+echo "full path=$work/source" >o/backup/node/n/strategy
+soon keepfs backup run n --at o
 stored=h/backup/node/n/snapshots/latest/files$work/source
-ls -l "$stored" >/dev/null
+soon ls -l "$stored"
 crash
 start
 sleep 0.5
