@@ -178,6 +178,10 @@ impl MountCore {
 
             let hold = draft.progress.lock().hold;
             self.report_close(handle.ino, hold);
+
+            if !draft.is_being_published() && self.drafts.of_file(handle.ino).is_empty() {
+                self.handles.note_drafts_ended(handle.ino);
+            }
         }
     }
 

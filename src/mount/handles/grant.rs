@@ -49,8 +49,8 @@ pub(in crate::mount) struct Grant {
     opener: Caller,
     /// Those of the opener, which may exit before the file is read.
     rights: Option<FileRights>,
-    /// What the `open` was checked against. A crash loses it.
-    access: Option<Access>,
+    /// What the `open` was checked against.
+    access: Access,
     /// The last generation that was found readable, or 0. A later `chmod` does not revoke it.
     generation: AtomicU64,
 }
@@ -66,17 +66,7 @@ impl Grant {
     /// `generation` is `None` if the opener may read only a draft, which has this `access`.
     pub fn new(opener: Caller, access: Access, generation: Option<u64>) -> Grant {
         let rights = FileRights::of(opener.pid, opener.uid);
-        Grant { opener, rights, access: Some(access), generation: generation.unwrap_or(0).into() }
-    }
-
-    /// Returns the opener's uid and gid for the journal, where no value is 0.
-    pub(super) fn to_word(&self) -> u64 {
-        !(u64::from(self.opener.uid) << 32 | u64::from(self.opener.gid))
-    }
-
-    pub(super) fn from_word(word: u64) -> Grant {
-        let opener = Caller { uid: (!word >> 32) as u32, gid: !word as u32, pid: 0 };
-        Grant { opener, rights: None, access: None, generation: 0.into() }
+        Grant { opener, rights, access, generation: generation.unwrap_or(0).into() }
     }
 
     /// Fails unless the handle may read the file's current version.
@@ -91,7 +81,7 @@ impl Grant {
         // An owner could change the mode, and may have done so through this descriptor.
         let shown = view.effective(file);
         let is_allowed_by = |rights| self.opener.may_open_with(rights, &shown, libc::O_RDONLY);
-        let is_allowed = Some(Access::of(&file)) == self.access
+        let is_allowed = Access::of(&file) == self.access
             || file.uid == self.opener.uid
             || self.opener.may_surely_open(&shown, libc::O_RDONLY)
             || self.rights.as_ref().is_some_and(is_allowed_by);

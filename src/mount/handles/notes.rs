@@ -3,7 +3,6 @@
 //! The journal has the inode of each reader under its handle, and [`Note`]s under higher keys.
 //! Requests for a handle that is not reopened fail with EIO.
 
-use super::grant::Grant;
 use super::{Handle, HandleKind, Handles, NEVER, Table, Truncation};
 use crate::mount::holdings::OpenFile;
 use crate::mount::journal::Journal;
@@ -23,8 +22,6 @@ const DEFERRED: u64 = u64::MAX;
 pub(super) enum Note {
     /// The generation of an atomic file that the handle has begun to read.
     Version { fh: u64 },
-    /// The opener of a handle that has a [`Grant`].
-    Grant { fh: u64 },
     /// The inode that the thread has just opened, so that a SETATTR for `O_TRUNC` may follow.
     Opening { thread: u32 },
     /// A writer is to empty the file. The value is [`DEFERRED`], or else the lowest version that
@@ -36,9 +33,8 @@ impl Note {
     fn key(self) -> u64 {
         let (kind, subject) = match self {
             Note::Version { fh } => (4, fh),
-            Note::Grant { fh } => (5, fh),
-            Note::Opening { thread } => (6, thread.into()),
-            Note::Truncation { ino } => (7, ino.0),
+            Note::Opening { thread } => (5, thread.into()),
+            Note::Truncation { ino } => (6, ino.0),
         };
 
         debug_assert_eq!(subject >> KIND_SHIFT, 0);
@@ -51,9 +47,8 @@ impl Note {
 
         match key >> KIND_SHIFT {
             4 => Some(Note::Version { fh: subject }),
-            5 => Some(Note::Grant { fh: subject }),
-            6 => Some(Note::Opening { thread: subject as u32 }),
-            7 => Some(Note::Truncation { ino: Ino(subject) }),
+            5 => Some(Note::Opening { thread: subject as u32 }),
+            6 => Some(Note::Truncation { ino: Ino(subject) }),
             _ => None,
         }
     }
@@ -64,17 +59,8 @@ impl Handles {
     pub(crate) fn reopen(&self, fh: u64, handle: Handle) {
         let mut table = self.table.lock();
         if !table.handles.contains_key(&fh) {
-            let grant = table.notes.get(&Note::Grant { fh }).copied().map(Grant::from_word);
-            table.insert(Handle { fh, grant, ..handle });
+            table.insert(Handle { fh, ..handle });
         }
-    }
-
-    /// Prepares to reopen handles with their grants. [`Handles::recover`] must follow.
-    pub(crate) fn begin_recovery(&self, journal: &Journal) {
-        let notes = journal.read().into_iter().filter_map(|(key, it)| Some((Note::of(key)?, it)));
-        let grants = notes.filter(|(note, _)| matches!(note, Note::Grant { .. }));
-
-        self.table.lock().notes.extend(grants);
     }
 
     /// Reopens the files that a crashed daemon had open for reading. Tickets are left out, because
@@ -102,12 +88,6 @@ impl Handles {
                     }
                 }
                 Some(Note::Version { fh }) => self.record_generation(fh, value),
-                Some(note @ Note::Grant { fh }) => {
-                    let mut table = self.table.lock();
-                    if !table.handles.contains_key(&fh) {
-                        table.notes.remove(&note);
-                    }
-                }
                 Some(note @ Note::Opening { thread }) => {
                     let mut table = self.table.lock();
                     if !table.notes.contains_key(&note) {
@@ -145,6 +125,14 @@ impl Handles {
     /// Journals that a draft is to replace the file.
     pub(crate) fn note_draft(&self, ino: Ino, truncation: Truncation) {
         self.table.lock().note_taken(ino, truncation);
+    }
+
+    /// Journals that the file's last draft has ended.
+    pub(crate) fn note_drafts_ended(&self, ino: Ino) {
+        let mut table = self.table.lock();
+        if table.notes.get(&Note::Truncation { ino }) != Some(&DEFERRED) {
+            table.remove_note(Note::Truncation { ino });
+        }
     }
 
     /// Reopens a file through which a lock is held, unless it was saved. Its writes then fail,
@@ -185,9 +173,6 @@ fn entries(handles: &HashMap<u64, Arc<Handle>>, notes: &HashMap<Note, u64>) -> V
 impl Table {
     /// Journals that `handle` was just inserted.
     pub(super) fn note_inserted(&mut self, handle: &Handle) {
-        if let Some(grant) = &handle.grant {
-            self.set_note(Note::Grant { fh: handle.fh }, grant.to_word());
-        }
         if is_reader(handle) {
             self.write_entry(handle.fh, handle.ino.0);
         }
@@ -197,9 +182,8 @@ impl Table {
     pub(super) fn note_removed(&mut self, handle: &Handle) {
         let Handle { fh, ino, opener, .. } = *handle;
 
-        // A successor ignores these without their handle.
+        // A successor ignores it without its handle.
         self.notes.remove(&Note::Version { fh });
-        self.notes.remove(&Note::Grant { fh });
         if is_reader(handle) {
             self.write_entry(fh, 0);
         }

@@ -9,21 +9,21 @@
 //! A path through the root asks for the same attributes. It had better wait there than in the
 //! LOOKUP that follows: that holds the directory's lock, for which other callers wait unkillably,
 //! and it can only fail with EINTR. The requests are alike, but the caller's kernel stack differs.
-//! So does that of `opendir` and `cd`. They wait too, because a program that has opened the root
-//! may take a failed listing for an empty one.
-//!
 //! A keeper that may not read stacks answers only the service manager.
+//!
+//! `opendir` and `cd` wait too, because a program that gets in may take a failed listing for an
+//! empty one. Other ways to open the root do not: `df` is one of them.
 
 use crate::cluster::READ_LEASE;
 use crate::mount::kernel::root_note::RootReplies;
-use crate::procfs;
+use crate::procfs::{self, processes};
 use crossbeam_channel::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 /// The kernel's function that checks the directories on a path.
 const PATH_WALK: &str = "link_path_walk";
-/// A part of the name of those that check the permissions of a path's last inode too.
-const PERMISSION_CHECK: &str = "permission";
+/// A part of the names of `chdir` and `fchdir`.
+const CHDIR: &str = "chdir";
 
 pub(super) struct Root {
     pub replies: RootReplies,
@@ -37,7 +37,7 @@ pub(super) struct Root {
 pub(super) enum Purpose {
     /// The thread is not asleep yet, or was not examined.
     Undecided,
-    /// It opens the root or resolves a path through it, or may do so.
+    /// It enters the root, lists it or resolves a path through it, or may do so.
     PassesThrough,
     UsesRoot,
 }
@@ -62,14 +62,18 @@ impl Purpose {
         match procfs::kernel_stack_may_wait(thread) {
             Some(stack) if stack.contains(PATH_WALK) => Purpose::PassesThrough,
             Some(stack) if !stack.contains("fuse") => Purpose::Undecided,
-            Some(stack) if !stack.contains(PERMISSION_CHECK) => Purpose::UsesRoot,
             _ if is_service_manager(thread) => Purpose::UsesRoot,
+            Some(stack) if !stack.contains(CHDIR) && !opens_directory(thread) => Purpose::UsesRoot,
             _ => Purpose::PassesThrough,
         }
     }
 }
 
+fn opens_directory(thread: u32) -> bool {
+    processes::flags_of_open(thread).is_some_and(|flags| flags & libc::O_DIRECTORY != 0)
+}
+
 /// The daemon's exit has made this process a child of process 1, or of a user's manager.
-pub(super) fn is_service_manager(thread: u32) -> bool {
+fn is_service_manager(thread: u32) -> bool {
     thread != 0 && thread == std::os::unix::process::parent_id()
 }

@@ -12,7 +12,7 @@
 //! many kernels a resend races with a signal to the caller and then uses freed memory.
 
 use super::protocol::Shared;
-use super::root::{Purpose, Root, is_service_manager};
+use super::root::{Purpose, Root};
 use crate::mount::LockStatus;
 use crate::mount::holdings::{HeldTicket, Holdings, LockKind, Place, Record};
 use crate::mount::journal::Journal;
@@ -363,7 +363,6 @@ impl StandIn {
         match (request.opcode, request.purpose) {
             (GETATTR, Purpose::UsesRoot) => self.send(request, 0, &root.replies.attributes),
             (STATFS, _) => self.send(request, 0, &root.replies.space),
-            (OPENDIR, _) if !is_service_manager(request.thread) => return false,
             // The kernel then does without them. It asks only once for each mount.
             (OPENDIR | STATX, _) => self.send(request, libc::ENOSYS, &[]),
             _ => return false,

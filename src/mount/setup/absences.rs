@@ -3,15 +3,16 @@
 //! Linux 6.19 to 7.1 answer ENOENT instead, and keep the entry. Distributions carry both the fault
 //! and its repair, so the version does not tell. No absence is cached until the test has passed.
 
-use super::attach::PinnedMount;
 use crate::mount::kernel::WasCached;
 use crate::mount::{MountCore, control};
 use crate::tree::CONTROL_NAME;
 use crate::util::threads;
 use crossbeam_channel::bounded;
 use std::ffi::OsStr;
-use std::io::ErrorKind;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,15 +23,16 @@ const NAME: &str = "new-file";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets the kernel cache absent names if it passes the test. The mount must be served.
-pub(super) fn test_kernel(core: &Arc<MountCore>, pinned: PinnedMount) {
+pub(super) fn test_kernel(core: &Arc<MountCore>, mountpoint: PathBuf) {
     let core = Arc::clone(core);
     let (done, ended) = bounded::<()>(0);
 
     let _ = threads::detach("mount-absences", move || {
-        if forgets_absence(&core, pinned) {
-            core.channel.forgets_absences.store(true, Ordering::Relaxed);
-        } else {
-            log::info!("{}: the kernel is not let cache absent names", core.mountpoint.display());
+        let point = mountpoint.display();
+        match forgets_absence(&core, &mountpoint) {
+            Ok(true) => core.channel.forgets_absences.store(true, Ordering::Relaxed),
+            Ok(false) => log::info!("{point}: this kernel will cache no missing names"),
+            Err(error) => log::info!("{point}: the kernel will cache no missing names: {error}"),
         }
         drop((core, done));
     });
@@ -38,12 +40,14 @@ pub(super) fn test_kernel(core: &Arc<MountCore>, pinned: PinnedMount) {
     let _ = ended.recv_timeout(TIMEOUT);
 }
 
-fn forgets_absence(core: &MountCore, pinned: PinnedMount) -> bool {
-    let path = pinned.root().join(OsStr::from_bytes(CONTROL_NAME)).join(NAME);
-    if !path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        return false;
-    }
+fn forgets_absence(core: &MountCore, mountpoint: &Path) -> io::Result<bool> {
+    let path = mountpoint.join(OsStr::from_bytes(CONTROL_NAME)).join(NAME);
+
+    // A thread that waited for its own mount would keep a killed daemon from ending.
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", r#"test -e "$0""#]).arg(path).env_clear().current_dir("/");
+    shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
 
     let kernel = core.channel.kernel.get().expect("the mount is served");
-    kernel.invalidate_entry(control::DIRECTORY, NAME.as_bytes()).ok() == Some(WasCached::Yes)
+    Ok(kernel.invalidate_entry(control::DIRECTORY, NAME.as_bytes())? == WasCached::Yes)
 }

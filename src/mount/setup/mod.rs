@@ -244,9 +244,7 @@ fn serve(
         let _ = ended_sender.send(());
     };
     threads.spawn_blocking("mount-session", serve)?;
-    if let Some(pinned) = pin(mount, mountpoint) {
-        absences::test_kernel(&mount.core, pinned);
-    }
+    absences::test_kernel(&mount.core, mountpoint.to_owned());
 
     let mut handle = MountHandle {
         mount: Arc::clone(mount),

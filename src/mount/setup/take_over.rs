@@ -242,7 +242,6 @@ fn restore(
     match files {
         Some(files) if !is_expired => mount.restore_files(files),
         files => {
-            core.handles.begin_recovery(&readers);
             match files {
                 Some(files) => mount.restore_remaining_files(files, progress.zxid),
                 None => mount.recover_locks(),

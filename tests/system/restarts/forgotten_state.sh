@@ -40,7 +40,7 @@ soon not grep -q 'not saved' h/.keepfs/status
 
 # A user who opens the file after another host's draft has become private never reads that draft.
 chmod 755 .
-for leave in : restart 'crash; start'; do
+for leave in : restart; do
     rm -f o/d/private opened go
     echo public >o/d/private
     mkfifo -m 666 go
@@ -49,7 +49,7 @@ for leave in : restart 'crash; start'; do
     setpriv --reuid 1000 --regid 1000 --clear-groups sh -c \
         'exec 3<h/d/private; echo yes; read line <go; cat <&3' >opened 2>&1 & reader=$!
     soon test -s opened
-    eval "$leave" 3>&-
+    $leave 3>&-
     echo secret >&3
     exec 3>&-
     echo >go

@@ -30,6 +30,7 @@ stop
 echo new | tee o/conf o/new >/dev/null
 touch h/late 2>late.log & late=$!
 waits ls h
+waits sh -c 'cd h'
 waits python3 -Sc 'import os; os.open("h", os.O_RDONLY | os.O_DIRECTORY)'
 waits cat h/conf
 waits test -e h/new

@@ -11,6 +11,7 @@ use crate::mount::{Caller, reply_empty};
 use crate::tree::{Attributes, Ino, Kind, SessionId};
 use crate::util::disk_reserve;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyWrite};
+use std::fmt::Display;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -71,6 +72,21 @@ impl SpooledBackups {
         let passes = self.core.cluster.tree().passes_fences(ino, session);
 
         if passes { Ok(()) } else { Err(Errno::ENOLCK) }
+    }
+
+    /// Checks the fences for a write, if the file is spooled. A refusal that cuts a writer short
+    /// is a flaw, like any failed write. One that only keeps a stranger out is not.
+    pub(in crate::mount) fn admit_write(&self, handle: &Handle) -> Result<(), Errno> {
+        let Some(file) = self.core.view.spooled.get(handle.ino) else { return Ok(()) };
+        let Err(errno) = self.check_fences(handle.ino) else { return Ok(()) };
+
+        if handle.position.load(Ordering::Relaxed) > 0 || file.size() == 0 {
+            match &handle.kind {
+                HandleKind::Spooled(open) => open.note_failure(&"a fence has refused it"),
+                _ => file.is_flawed.store(true, Ordering::Relaxed),
+            }
+        }
+        Err(errno)
     }
 
     /// Opens the local file of a spooled inode. Fails with EBUSY if another mount has the data, and
@@ -182,7 +198,7 @@ impl SpooledBackups {
         let this = Arc::clone(self);
         self.core.pending.pool.run(move || {
             match this.open_or_spill(caller, ino, offset + data.len() as u64) {
-                Ok(open) => open.write(caller, this.check_fences(ino), offset, &data, reply),
+                Ok(open) => open.write(caller, offset, &data, reply),
                 Err(errno) => reply.error(errno),
             }
         });
@@ -193,13 +209,11 @@ impl SpooledBackups {
     pub(crate) fn write(
         &self,
         caller: Caller,
-        ino: Ino,
         open: Arc<OpenSpooled>,
         (offset, data): (u64, Vec<u8>),
         reply: ReplyWrite,
     ) {
-        let fences = self.check_fences(ino);
-        self.core.pending.pool.run(move || open.write(caller, fences, offset, &data, reply));
+        self.core.pending.pool.run(move || open.write(caller, offset, &data, reply));
     }
 
     pub(crate) fn resize(
@@ -234,28 +248,24 @@ impl SpooledBackups {
 }
 
 impl OpenSpooled {
-    fn write(
-        &self,
-        caller: Caller,
-        fences: Result<(), Errno>,
-        offset: u64,
-        data: &[u8],
-        reply: ReplyWrite,
-    ) {
+    fn write(&self, caller: Caller, offset: u64, data: &[u8], reply: ReplyWrite) {
         self.busy.iter().for_each(|busy| busy.0.add_writer(caller.pid));
 
         let room = disk_reserve::check(self.spooled.directory(), data.len() as u64);
-        let allowed = fences.map_err(|errno| errno.code()).and(room.map_err(|it| it.errno()));
-        let allowed = allowed.map_err(io::Error::from_raw_os_error);
-        if let Err(error) = allowed.and_then(|()| self.file.write_all_at(data, offset)) {
-            self.spooled.is_flawed.store(true, Ordering::Relaxed);
-            if let Some(busy) = &self.busy {
-                busy.0.state.lock().flaw.get_or_insert(format!("a write failed: {error}"));
-            }
+        let room = room.map_err(|error| io::Error::from_raw_os_error(error.errno()));
+        if let Err(error) = room.and_then(|()| self.file.write_all_at(data, offset)) {
+            self.note_failure(&error);
             return reply.error(errno::of_error(&error));
         }
 
         self.spooled.size.fetch_max(offset + data.len() as u64, Ordering::AcqRel);
         reply.written(data.len() as u32);
+    }
+
+    fn note_failure(&self, why: &dyn Display) {
+        self.spooled.is_flawed.store(true, Ordering::Relaxed);
+        if let Some(busy) = &self.busy {
+            busy.0.state.lock().flaw.get_or_insert(format!("a write failed: {why}"));
+        }
     }
 }

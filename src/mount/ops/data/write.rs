@@ -36,6 +36,10 @@ impl Mount {
         reply: ReplyWrite,
     ) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
+        if let Err(errno) = self.spool.admit_write(&handle) {
+            return self.fail_write(&handle, errno, reply);
+        }
+
         let takeover = *handle.takeover.lock();
         // A write-back has no calling process, so it cannot take over an entry.
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
@@ -95,7 +99,7 @@ impl Mount {
             HandleKind::Control(_) | HandleKind::Snapshot(_) => reply.error(Errno::EBADF),
             HandleKind::Spooled(open) => {
                 let written = (args.offset, args.data.to_vec());
-                self.spool.write(caller, ino, open.clone(), written, reply);
+                self.spool.write(caller, open.clone(), written, reply);
             }
             HandleKind::BackupControl(target) => {
                 self.backup_controls.write_request(caller, target, &handle, args.data, reply);

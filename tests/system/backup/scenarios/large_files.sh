@@ -11,7 +11,7 @@ keepfs lock h/lock/fence -- sh -c "head -c 2M /dev/zero >$all/fenced/dump"
 fails_with 'No locks' dd if=/dev/urandom of=$all/fenced/dump count=1 conv=notrunc
 fails_with 'No locks' truncate -s 1 $all/fenced/dump
 head -c 2M /dev/zero | cmp - $all/fenced/dump
-keepfs lock h/lock/fence -- sh -c "echo >>$all/fenced/dump && rm $all/fenced/dump"
+keepfs lock h/lock/fence -- mv $all/fenced/dump $all/fenced/backup
 
 # Only a user who may write `backup` gets them, even if the file is large already.
 n=$all/n
