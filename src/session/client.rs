@@ -328,9 +328,6 @@ impl Client {
         if let Some(session) = leased {
             self.proposals.assign_sequences(session, now);
         }
-        if self.proposals.take_need_of_keep_alive() {
-            self.lease.hasten_keep_alive();
-        }
         self.proposals.send_due(leased, term, now, is_leader, send);
     }
 

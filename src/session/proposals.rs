@@ -172,10 +172,6 @@ impl Proposals {
         self.window.note_round_trip(sent_at, now);
     }
 
-    pub(super) fn take_need_of_keep_alive(&mut self) -> bool {
-        self.window.take_need_of_keep_alive()
-    }
-
     pub(super) fn set_unbounded(&mut self, is_unbounded: bool) {
         self.window.is_unbounded = is_unbounded;
     }

@@ -201,12 +201,13 @@ fn sent(client: &mut Client, now: u64) -> Vec<u64> {
     files
 }
 
-/// Returns a client whose write 1 fills the window.
+/// Returns a client whose two writes fill the window.
 fn sending() -> Client {
     let mut client = start(None, TIMEOUT, 0);
     connect(&mut client, &mut Tree::new(), 0);
-    write(&mut client, 1, 1 << 20, None);
-    assert_eq!(sent(&mut client, 0), [1]);
+    write(&mut client, 10, 1 << 20, None);
+    write(&mut client, 11, 1 << 20, None);
+    assert_eq!(sent(&mut client, 0), [10, 11]);
     client
 }
 
@@ -219,7 +220,7 @@ fn small_changes_pass_only_a_large_one_that_yields() {
     write(&mut client, 5, 1, None);
     assert_eq!(sent(&mut client, 0), [3]);
 
-    client.note_arrival(1);
+    client.note_arrival(2);
     assert_eq!(sent(&mut client, 1), [2, 4, 5]);
 }
 
@@ -233,7 +234,7 @@ fn a_withdrawn_change_is_never_sent_and_a_close_waits_for_the_others() {
     assert!(sent(&mut client, 0).is_empty());
 
     yielding.withdraw();
-    client.note_arrival(1);
+    client.note_arrival(2);
     assert!(!sent(&mut client, 1).contains(&2));
     assert_eq!(client.take_withdrawn(), [2]);
     assert_eq!(sent(&mut client, 1), [3, 0]);
@@ -244,17 +245,13 @@ fn a_change_that_has_timed_out_fills_the_window_until_a_probe_has_passed() {
     let mut client = sending();
     write(&mut client, 2, 1 << 20, None);
     let failed = client.expire(5 * SECOND, 5 * SECOND, true, false);
-    assert_eq!(failed, [(2, Failure::Unknown), (1, Failure::Unknown)]);
+    assert_eq!(failed, [2, 10, 11].map(|id| (id, Failure::Unknown)));
 
     write(&mut client, 3, 1 << 20, None);
     assert_eq!(sent(&mut client, 5 * SECOND), [0], "a probe");
     assert!(sent(&mut client, 5 * SECOND).is_empty());
 
-    let session = client.session().unwrap();
-    client.applied(session, 2);
-    assert!(sent(&mut client, 5 * SECOND).is_empty() && client.is_keep_alive_due(0));
-
-    client.acknowledged(session, 5 * SECOND, 5 * SECOND);
+    client.applied(client.session().unwrap(), 3);
     assert_eq!(sent(&mut client, 5 * SECOND), [3]);
 }
 

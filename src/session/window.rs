@@ -1,12 +1,11 @@
 //! Bounds the bytes of large changes that one client has on the network.
 //!
 //! The log is ordered, so every change in the cluster waits behind those bytes. The window is what
-//! the network carries to a majority in one [`PERIOD`], and what fills the way there. One change of
-//! any size always fits. Further ones wait on their own host, where they delay nobody else.
+//! the network carries to a majority in one [`PERIOD`], and what fills the way there. Two changes
+//! of any size always fit. Further ones wait on their own host, where they delay nobody else.
 //!
 //! A keep-alive goes the same way, and tells how much of a transfer's time is latency. A long link
-//! therefore does not shrink the window. A slow transfer may also mean that the latency has grown,
-//! so the client then lets the link drain once, and measures it again.
+//! therefore does not shrink the window.
 //!
 //! A change has left the network when it is applied, or when the leader says that a majority has
 //! received it. So neither does a slow disk. Earlier releases do not say that, and there is no
@@ -22,12 +21,13 @@ pub(crate) const LARGE_BYTES: usize = 16 << 10;
 const PERIOD: u64 = 1_000_000_000;
 /// The smallest window, with which each burst begins.
 const WINDOW_BYTES_MIN: usize = 128 << 10;
+/// Each host on the way passes a change on only when it has all of it. With fewer changes than
+/// this, a narrow link would idle meanwhile.
+const TRANSFERS_MIN: usize = 2;
 /// A transfer says little about one that is more than this many times as large.
 const GROWTH_MAX: u64 = 16;
 /// After this many nanoseconds, a change of which nothing was heard counts as lost.
 const TRANSFER_MAX: u64 = 300 * PERIOD;
-/// How long a burst relies on a latency that it has measured.
-const LATENCY_KEPT_FOR: u64 = 30 * PERIOD;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -41,17 +41,7 @@ pub(super) struct Window {
     measured_at: u64,
     /// The round trip of the last keep-alive that has met no transfer.
     latency: u64,
-    /// Before this time, a slow transfer causes no pause.
-    next_pause_at: u64,
-    pause: Option<Pause>,
     pub(super) is_unbounded: bool,
-}
-
-/// The stage of a pause in which the latency is measured.
-#[derive(Debug, PartialEq)]
-enum Pause {
-    Draining,
-    AwaitsKeepAlive,
 }
 
 #[derive(Debug)]
@@ -71,25 +61,16 @@ impl Window {
     }
 
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        let fits =
-            self.is_empty() || self.used_bytes + bytes <= self.size_bytes.max(WINDOW_BYTES_MIN);
-        fits && self.pause.is_none() || self.is_unbounded || !Rule::LargeChangesWait.holds()
-    }
-
-    /// Returns `true` once in a pause, when a keep-alive would find the link free.
-    pub(super) fn take_need_of_keep_alive(&mut self) -> bool {
-        let is_due = self.pause == Some(Pause::Draining) && self.is_empty();
-        if is_due {
-            self.pause = Some(Pause::AwaitsKeepAlive);
-        }
-        is_due
+        self.transfers.len() < TRANSFERS_MIN
+            || self.is_unbounded
+            || self.used_bytes + bytes <= self.size_bytes.max(WINDOW_BYTES_MIN)
+            || !Rule::LargeChangesWait.holds()
     }
 
     pub(super) fn send(&mut self, sequence: u64, bytes: usize, now: u64) {
         // The link may have changed since.
         if self.is_empty() && now >= self.measured_at + PERIOD {
             self.size_bytes = 0;
-            self.next_pause_at = 0;
         }
 
         self.used_bytes += bytes;
@@ -111,10 +92,6 @@ impl Window {
 
         if !is_behind_transfer && sent_at >= self.measured_at {
             self.latency = now.saturating_sub(sent_at);
-            if self.pause.take().is_some() {
-                self.next_pause_at = now + LATENCY_KEPT_FOR;
-                self.measured_at = now;
-            }
         }
     }
 
@@ -138,10 +115,6 @@ impl Window {
 
             let kept_bytes = if age <= PERIOD + self.latency { self.size_bytes } else { 0 };
             self.size_bytes = kept_bytes.max(carried as usize);
-            if age > PERIOD / 2 + self.latency && now >= self.next_pause_at {
-                self.pause = Some(Pause::Draining);
-            }
-
             self.used_bytes -= first.bytes;
             self.measured_at = now;
             self.transfers.pop_front();
@@ -164,13 +137,13 @@ mod tests {
         transfer_ms: u64,
         round_trip_ms: u64,
     ) -> (f64, u64) {
-        const LENGTH_MS: u64 = 120_000;
+        const LENGTH_MS: u64 = 60_000;
         let mut arrivals = VecDeque::new();
         let mut free_at = 0;
         let mut longest_wait = 0;
         let mut delivered = 0;
-        let mut keep_alive_ms = None;
 
+        window.note_round_trip(start_ms * MILLISECOND, (start_ms + round_trip_ms) * MILLISECOND);
         for ms in start_ms..start_ms + LENGTH_MS {
             if arrivals.front().is_some_and(|at| *at <= ms) {
                 window.note_arrival(arrivals.pop_front().unwrap());
@@ -178,13 +151,6 @@ mod tests {
             }
 
             window.update(ms * MILLISECOND);
-            if window.take_need_of_keep_alive() {
-                keep_alive_ms = Some(ms);
-            }
-            if let Some(sent_ms) = keep_alive_ms.take_if(|it| *it + round_trip_ms <= ms) {
-                window.note_round_trip(sent_ms * MILLISECOND, ms * MILLISECOND);
-            }
-
             while window.has_room(MEGABYTE) {
                 free_at = ms.max(free_at) + transfer_ms;
                 longest_wait = longest_wait.max(free_at - ms);
@@ -202,16 +168,12 @@ mod tests {
     #[test]
     fn a_link_is_kept_busy_and_its_queue_short() {
         for transfer_ms in [1, 16, 160, 1600] {
-            for round_trip_ms in [1, 100, 300, 600, 1200] {
+            for round_trip_ms in [1, 100, 300, 600, 2000] {
                 let (used, wait_ms) = flood(&mut Window::default(), 0, transfer_ms, round_trip_ms);
                 let case =
                     format!("{transfer_ms} ms per MB, {round_trip_ms} ms: {used}, {wait_ms}");
-                let wait_max_ms = transfer_ms.max(1100) + round_trip_ms;
-                assert!(wait_ms <= wait_max_ms, "{case}");
-
-                // Changes that exceed the period may travel one at a time.
-                let idle_ms = if transfer_ms > 1000 { round_trip_ms } else { 0 };
-                assert!(used > 0.8 * transfer_ms as f64 / (transfer_ms + idle_ms) as f64, "{case}");
+                let wait_max_ms = (2 * transfer_ms).max(1100) + round_trip_ms;
+                assert!(used > 0.8 && wait_ms <= wait_max_ms, "{case}");
             }
         }
     }
@@ -220,7 +182,6 @@ mod tests {
     fn a_burst_does_not_trust_the_link_of_an_earlier_one() {
         let mut window = Window::default();
         flood(&mut window, 0, 1, 1);
-        window.note_round_trip(122_000 * MILLISECOND, 122_001 * MILLISECOND);
-        assert_eq!(flood(&mut window, 123_000, 1600, 1).1, 1600);
+        assert_eq!(flood(&mut window, 63_000, 1600, 1).1, 3200);
     }
 }

@@ -20,7 +20,7 @@ use crate::tree::{Command, Ino, NewNode, Write, WritePosition};
 const BASE: u64 = 2 * SECOND;
 /// Beside large writes, it may take this many syncs and transfers of one large write more.
 const SYNCS_BESIDE_LARGE: u64 = 4;
-const TRANSFERS_BESIDE_LARGE: u64 = 3;
+const TRANSFERS_BESIDE_LARGE: u64 = 4;
 /// After the leader's end, it may take this many syncs more, and twice [`BASE`]. That allows for
 /// failed elections, and for a new session.
 const SYNCS_AFTER_CRASH: u64 = 20;
@@ -81,7 +81,7 @@ impl Trial {
         self.write_small(host, "beside large writes", limit)?;
 
         // Every replica gets the rest. One that is behind could not form a quorum before that.
-        let rest = Timing::DEFAULT.op_timeout + 2 * delays.transfer;
+        let rest = Timing::DEFAULT.op_timeout + 3 * delays.transfer;
         let until = self.world.now + rest + LARGE_WRITES as u64 * delays.transfer;
         self.world.run_until(self.world.now + rest);
         while self.world.now < until && !self.world.has_converged() {

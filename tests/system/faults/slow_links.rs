@@ -109,15 +109,16 @@ fn a_killed_writer_changes_nothing_under_the_next_lock() {
     }
     let network = Network::new(3);
     let cluster = cluster_on(&network);
-    cluster.sh("touch $a/ahead $a/guard $a/f");
+    cluster.sh("touch $a/ahead1 $a/ahead2 $a/guard $a/f");
     network.limit_rate(0, 3000);
 
     let script = "exec 3< $a/guard 4<> $a/f; flock 3
-        dd if=/dev/zero of=$a/ahead bs=1M count=1 conv=notrunc 3<&- & sleep 1
+        for n in 1 2; do dd if=/dev/zero of=$a/ahead$n bs=500K count=1 conv=notrunc 3<&- & done
+        sleep 1
         timeout -s KILL 1 dd if=/dev/zero bs=500K count=1 >&4 || true
         exec 3<&- 4<&-
         flock $b/guard sh -c \"echo next > $b/f\"
-        wait; sleep 4; touch $a/ahead; cat $a/f";
+        wait; sleep 4; touch $a/ahead1; cat $a/f";
     assert_eq!(cluster.try_sh(script, WAIT).out.trim_end(), "next");
 }
 
