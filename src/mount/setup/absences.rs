@@ -6,7 +6,6 @@
 use crate::mount::kernel::WasCached;
 use crate::mount::{MountCore, control};
 use crate::tree::CONTROL_NAME;
-use crate::util::threads;
 use crossbeam_channel::bounded;
 use std::ffi::OsStr;
 use std::io;
@@ -24,10 +23,11 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets the kernel cache absent names if it passes the test. The mount must be served.
 pub(super) fn test_kernel(core: &Arc<MountCore>, mountpoint: PathBuf) {
+    let threads = &core.threads;
     let core = Arc::clone(core);
     let (done, ended) = bounded::<()>(0);
 
-    let _ = threads::detach("mount-absences", move || {
+    let _ = threads.spawn_blocking("mount-absences", move || {
         let point = mountpoint.display();
         match forgets_absence(&core, &mountpoint) {
             Ok(true) => core.channel.forgets_absences.store(true, Ordering::Relaxed),
