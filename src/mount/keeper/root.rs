@@ -12,7 +12,7 @@
 //! A keeper that may not read stacks answers only the service manager.
 //!
 //! `opendir` and `cd` wait too, because a program that gets in may take a failed listing for an
-//! empty one. Other ways to open the root do not: `df` is one of them.
+//! empty one. Other ways to open the root do not, such as those of `df` and `install -d`.
 
 use crate::cluster::READ_LEASE;
 use crate::mount::kernel::root_note::RootReplies;
@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 const PATH_WALK: &str = "link_path_walk";
 /// A part of the names of `chdir` and `fchdir`.
 const CHDIR: &str = "chdir";
+/// The flags that `opendir` passes to `open`, in glibc and in musl.
+const OPENDIR_FLAGS: i32 = libc::O_DIRECTORY | libc::O_CLOEXEC;
 
 pub(super) struct Root {
     pub replies: RootReplies,
@@ -63,14 +65,14 @@ impl Purpose {
             Some(stack) if stack.contains(PATH_WALK) => Purpose::PassesThrough,
             Some(stack) if !stack.contains("fuse") => Purpose::Undecided,
             _ if is_service_manager(thread) => Purpose::UsesRoot,
-            Some(stack) if !stack.contains(CHDIR) && !opens_directory(thread) => Purpose::UsesRoot,
+            Some(stack) if !stack.contains(CHDIR) && !is_in_opendir(thread) => Purpose::UsesRoot,
             _ => Purpose::PassesThrough,
         }
     }
 }
 
-fn opens_directory(thread: u32) -> bool {
-    processes::flags_of_open(thread).is_some_and(|flags| flags & libc::O_DIRECTORY != 0)
+fn is_in_opendir(thread: u32) -> bool {
+    processes::flags_of_open(thread).is_some_and(|flags| flags & OPENDIR_FLAGS == OPENDIR_FLAGS)
 }
 
 /// The daemon's exit has made this process a child of process 1, or of a user's manager.

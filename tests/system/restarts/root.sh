@@ -21,6 +21,7 @@ for leave in stop crash; do
     (( (free - $(timeout 5 stat -fc %f h)) ** 2 < 50 ** 2 ))
     timeout 5 df h | grep -q /h$
     timeout 5 mountpoint -q h
+    timeout 5 install -d -m $mode h
     start
 done
 
@@ -31,7 +32,7 @@ echo new | tee o/conf o/new >/dev/null
 touch h/late 2>late.log & late=$!
 waits ls h
 waits sh -c 'cd h'
-waits python3 -Sc 'import os; os.open("h", os.O_RDONLY | os.O_DIRECTORY)'
+waits python3 -Sc 'import os; os.scandir("h")'
 waits cat h/conf
 waits test -e h/new
 waits test -e h/.keepfs/status
