@@ -84,7 +84,7 @@ pub use crate::compat::cluster::*;
 pub(crate) use crate::tree::jobs;
 
 pub use crate::session::{Answer, Failure};
-pub(crate) use crate::session::{LARGE_BYTES, READ_LEASE, Yielding, read_lease};
+pub(crate) use crate::session::{READ_LEASE, read_lease};
 pub(crate) use backup_problems::{
     ALARMS_MAX, BackupAdvice, NO_INTACT_COPY, NodeProblems, UNHEALTHY,
 };

@@ -3,8 +3,8 @@
 
 use super::health::HostFacts;
 use super::session_lease::SessionLease;
-use super::{Cluster, Done, Failure, Yielding};
-use crate::tree::{Command, LockView, SessionId};
+use super::{Cluster, Failure};
+use crate::tree::LockView;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,9 +31,6 @@ pub(crate) trait MountHost {
 
     /// Runs a barrier, and asks that writers wait for this client for one read lease from now.
     fn request_read_lease(&self, done: LeaseCallback);
-
-    /// Like [`Cluster::submit`], for a large change that lets small ones pass while it waits.
-    fn submit_yielding(&self, session: SessionId, command: Command, yielding: Yielding, done: Done);
 
     fn session_lease(&self) -> &SessionLease;
 

@@ -76,18 +76,13 @@ impl MountCore {
     }
 
     /// Adds the queued closes to a command, and that its file stays open. Returns those closes,
-    /// which must be queued again if the command fails. They need a command that `keeps_order`.
-    pub(super) fn add_closes(
-        &self,
-        command: &mut Command,
-        stays_open: bool,
-        keeps_order: bool,
-    ) -> Vec<Close> {
+    /// which must be queued again if the command fails.
+    pub(super) fn add_closes(&self, command: &mut Command, stays_open: bool) -> Vec<Close> {
         if !command.op().carries_closes() || self.cluster.tree().level() < WRITERS_LEVEL {
             return Vec::new();
         }
 
-        let closed = if keeps_order { self.take_closes() } else { Vec::new() };
+        let closed = self.take_closes();
         if stays_open || !closed.is_empty() {
             let inner = std::mem::replace(command, Command::Work);
             let outer =

@@ -234,7 +234,7 @@ pub(crate) struct MountCore {
 }
 
 /// The credentials of the thread that made a FUSE request, as the kernel reports them.
-#[derive(Clone, Copy, Debug, bincode::Encode, bincode::Decode)]
+#[derive(Clone, Copy, Debug)]
 pub struct Caller {
     /// The filesystem user id.
     pub uid: u32,

@@ -89,10 +89,7 @@ impl MountCore {
     /// Returns how to submit a change to a file's attributes or size, which may be open here.
     pub(super) fn writer_of(&self, ino: Ino) -> Writer {
         let is_open = self.handles.has_writers(ino);
-        Writer {
-            stays_open: is_open && self.cluster.tree().ticket(ino).is_none(),
-            ..Writer::default()
-        }
+        Writer { issuer: None, stays_open: is_open && self.cluster.tree().ticket(ino).is_none() }
     }
 
     /// Schedules the release of an unlinked inode, unless it is pinned and the kernel still holds

@@ -11,7 +11,7 @@
 use crate::cluster::issuer::Issuer;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
-use crate::cluster::{Answer, Done, Failure, LARGE_BYTES, Yielding};
+use crate::cluster::{Answer, Done, Failure};
 use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
@@ -38,8 +38,6 @@ pub(super) struct Writer {
     pub issuer: Option<Issuer>,
     /// Whether the mount will report the file's close.
     pub stays_open: bool,
-    /// Whether the caller is blocked in the `write` that this change carries out.
-    pub is_blocked: bool,
 }
 
 /// A command with what its submission needs.
@@ -343,18 +341,8 @@ impl MountCore {
 
         let mut command = self.with_owner_check(caller, command);
         let issuer = writer.issuer.or_else(|| self.issuer_of(caller.pid, &command));
-        // The envelopes add a few bytes.
-        let may_be_large = command.data_bytes() > LARGE_BYTES / 2;
-        let yielding = (writer.is_blocked && may_be_large).then(Yielding::default);
-        let closes = self.add_closes(&mut command, writer.stays_open, yielding.is_none());
+        let closes = self.add_closes(&mut command, writer.stays_open);
         let command = self.for_the_log(caller, issuer, command);
-
-        let awaited = yielding.clone();
-        let on_result = move |owner: &Arc<O>, answer| {
-            // What a killed caller has not sent must not follow the release of its lock.
-            awaited.iter().for_each(Yielding::withdraw);
-            on_result(owner, answer);
-        };
 
         let (core, created) = (Arc::clone(self), ephemeral.clone());
         let start = self.invalidation.indeterminate.begin();
@@ -385,7 +373,7 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
-        self.propose(checked, command, yielding, done);
+        self.propose(checked, command, done);
     }
 
     /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an
@@ -401,25 +389,15 @@ impl MountCore {
         Ok(command)
     }
 
-    fn propose(
-        self: &Arc<Self>,
-        checked: Option<SessionId>,
-        command: Command,
-        yielding: Option<Yielding>,
-        done: Done,
-    ) {
+    fn propose(self: &Arc<Self>, checked: Option<SessionId>, command: Command, done: Done) {
         let Some(session) = checked else {
             let core = Arc::clone(self);
             return self.cluster.await_session(Box::new(move |opened| match opened {
-                Ok(session) => core.propose(Some(session), command, yielding, done),
+                Ok(session) => core.cluster.submit(session, command, done),
                 Err(failure) => done(Err(failure)),
             }));
         };
-
-        match yielding.zip(self.cluster.mount_host()) {
-            Some((yielding, host)) => host.0.submit_yielding(session, command, yielding, done),
-            None => self.cluster.submit(session, command, done),
-        }
+        self.cluster.submit(session, command, done);
     }
 
     /// Subscribes to changes of `inos`, then calls `callback`, which must read the tree again.

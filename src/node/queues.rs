@@ -12,7 +12,6 @@ use crate::cluster::mount_host::LeaseCallback;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::rpc::observer::PREPARE_RESTART_TIMEOUT;
 use crate::replica::{ClientId, Failure, Input, MembersAnswer, PeerMessage, Persist, SnapshotMark};
-use crate::session::Yielding;
 use crate::tree::projection::Viewer;
 use crate::tree::{Command, Incarnation, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
@@ -55,7 +54,6 @@ pub enum Job {
     Submit {
         session: SessionId,
         command: Command,
-        yielding: Option<Yielding>,
         done: Done,
         submitted: Instant,
     },

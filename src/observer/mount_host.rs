@@ -2,10 +2,9 @@
 
 use super::Observer;
 use super::shared::Job;
+use crate::cluster::Answer;
 use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
 use crate::cluster::session_lease::SessionLease;
-use crate::cluster::{Answer, Done, Yielding};
-use crate::tree::{Command, SessionId};
 use std::time::Duration;
 
 impl MountHost for Observer {
@@ -18,17 +17,6 @@ impl MountHost for Observer {
     fn request_read_lease(&self, done: LeaseCallback) {
         let done = Box::new(move |answer: Answer| done(answer.map(|_| true)));
         self.running.shared.send_job(Job::Barrier { done, is_lease: true });
-    }
-
-    fn submit_yielding(
-        &self,
-        session: SessionId,
-        command: Command,
-        yielding: Yielding,
-        done: Done,
-    ) {
-        let done = self.running.shared.metrics.measure(done);
-        self.running.shared.send_job(Job::SubmitYielding { session, command, yielding, done });
     }
 
     fn session_lease(&self) -> &SessionLease {

@@ -14,7 +14,6 @@ use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
-use crate::session::Yielding;
 use crate::session::signals::Silence;
 use crate::tree::projection::Wanted;
 use crate::tree::{Command, Ino, Name, ReplicaId, SessionId, Tree, Zxid};
@@ -160,12 +159,6 @@ pub enum Job {
     Submit {
         session: SessionId,
         command: Command,
-        done: Done,
-    },
-    SubmitYielding {
-        session: SessionId,
-        command: Command,
-        yielding: Yielding,
         done: Done,
     },
     AwaitSession {
@@ -355,7 +348,6 @@ impl Shared {
 pub fn reject_job(job: Job) {
     match job {
         Job::Submit { done, .. }
-        | Job::SubmitYielding { done, .. }
         | Job::Barrier { done, .. }
         | Job::RegisterInterest { done, .. } => done(Err(Failure::Stopping)),
         Job::AwaitSession { callback } => callback(Err(Failure::Stopping)),

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 const DESCRIPTORS_MAX: usize = 256;
 
 /// An anonymous pipe, identified by its inode number on the kernel's pipefs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pipe(u64);
 
 /// Returns the pipe that is a process's standard input, or `None` if that is not a pipe.

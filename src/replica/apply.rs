@@ -51,7 +51,6 @@ impl Replica {
         }
         if self.ctx.applied > before {
             self.clients.find_kept(&self.ctx, tree);
-            self.clients.is_unbounded = tree.lacks_receipts();
             self.watermarks.follow_orphans(tree, self.ctx.config.id);
             self.report_applied();
             self.observe_leader();

@@ -64,7 +64,7 @@ pub enum PeerMessage {
     /// Sent only by older versions: asks where a [`PeerMessage::Stand`] ends.
     Recall { term: u64, zxid: Zxid },
     /// Answers [`PeerMessage::Recall`]: the leader does not rely on that early ack after `end`.
-    /// `filler` is padding. With `term` 0, it is a receipt for large changes.
+    /// `filler` is padding.
     Discharge { term: u64, zxid: Zxid, end: Zxid, filler: Vec<u8> },
 }
 

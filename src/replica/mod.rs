@@ -98,7 +98,6 @@ use consensus::late_votes::Campaign;
 use consensus::patience::Patience;
 use consensus::propose::Proposer;
 use consensus::read_index::{ContextSerials, ReadIndexQueue};
-use consensus::receipts::Receipts;
 use context::{Context, Leadership};
 use divergence::DivergenceCheck;
 use health::HealthMonitor;
@@ -128,7 +127,6 @@ pub struct Replica {
     context_serials: ContextSerials,
     early_commit: EarlyCommit,
     last_ack: LastAck,
-    receipts: Receipts,
     failover: Failover,
     patience: Patience,
     campaign: Campaign,
@@ -185,7 +183,6 @@ impl Replica {
             context_serials: ContextSerials::default(),
             early_commit: EarlyCommit::default(),
             last_ack: LastAck::default(),
-            receipts: Receipts::default(),
             failover: Failover::default(),
             patience: Patience::new(raw.raft.term),
             campaign: Campaign::default(),

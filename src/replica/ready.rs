@@ -149,8 +149,6 @@ impl Replica {
             old_followers::prevent_early_ack(&self.ctx, &self.sessions, &mut batch.entries);
         }
 
-        self.receipts.on_append(&self.ctx, &batch.entries);
-
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.ctx.config.id.0;
@@ -164,7 +162,6 @@ impl Replica {
             }
             Err(error) => {
                 ::log::debug!("raft dropped proposals: {error}");
-                self.receipts.on_dropped(&self.ctx);
                 self.clients.dropped(self.ctx.now.monotonic);
             }
         }

@@ -11,8 +11,8 @@ use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
 use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
-use crate::session::signals::{Pledged, Receipt};
-use crate::session::{Client, ClientId, Yielding};
+use crate::session::signals::Pledged;
+use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::rules::Rule;
 use protobuf::Message as _;
@@ -30,7 +30,7 @@ impl Replica {
         match input {
             Input::Tick => self.tick(),
             Input::Received { from, message } => self.receive(from, message),
-            Input::Submit { id, session, command } => self.on_submit(id, session, command, None),
+            Input::Submit { id, session, command } => self.on_submit(id, session, command),
             Input::Attach { client, name } => self.clients.attach(&self.ctx, client, &name),
             Input::AwaitSession { client, id } => {
                 self.clients.await_session(&self.ctx, &mut self.outbox, client, id)
@@ -115,12 +115,8 @@ impl Replica {
             PeerMessage::Recall { term, zxid } => {
                 old_followers::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
             }
-            // Any other is addressed to an earlier process, which ran an older version.
-            PeerMessage::Discharge { term, zxid, end, filler } => {
-                if let Some(receipt) = Receipt::decode(term, zxid, end, &filler) {
-                    self.on_receipt(from, receipt);
-                }
-            }
+            // Addressed to an earlier process of this replica, which ran an older version.
+            PeerMessage::Discharge { .. } => {}
             PeerMessage::Digest { zxid, digest } => {
                 self.divergence.on_digest(&self.ctx, &mut self.outbox, from, zxid, digest);
                 self.check_divergence();
@@ -175,16 +171,6 @@ impl Replica {
         self.coherence.record_peer(from, zxid);
         self.monitor.record_peer(&self.ctx, from, zxid);
         probing::on_applied(&mut self.ctx.raw.raft, from.0, zxid);
-    }
-
-    pub(super) fn on_receipt(&mut self, from: ReplicaId, receipt: Receipt) {
-        match receipt {
-            Receipt::Log { term, index } => self.receipts.on_received(&self.ctx, from, term, index),
-            Receipt::Changes { session, sequence } => {
-                self.clients.note_arrival(session, sequence);
-                self.relay.forward_arrival(&mut self.outbox, session, sequence);
-            }
-        }
     }
 
     /// Renews sessions on the leader. The acknowledgment waits until a quorum has confirmed its
@@ -331,7 +317,6 @@ impl Replica {
         }
         self.reads.leader_changed();
         self.early_commit = Default::default();
-        self.receipts = Default::default();
         if self.ctx.leadership.leader.is_some() {
             self.campaign = Default::default();
         }
@@ -382,36 +367,13 @@ impl Replica {
         self.relay.forward_keep_alive_ack(&mut self.outbox, sessions, sent);
     }
 
-    /// Like [`Input::Submit`], for a change that may let later ones pass.
-    pub(crate) fn submit(
-        &mut self,
-        now: Moment,
-        id: u64,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-    ) {
-        self.advance_clock(now);
-        if !self.stopped {
-            self.on_submit(id, session, command, yielding);
-        }
-    }
-
-    fn on_submit(
-        &mut self,
-        id: u64,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-    ) {
+    fn on_submit(&mut self, id: u64, session: SessionId, command: Command) {
         let admitted = if self.divergence.has_diverged() {
             Err(Failure::NoQuorum)
         } else {
             self.levels.check_command(&command)
         };
-
-        let submitted = self.clients.submit(&self.ctx, id, session, command, yielding, admitted);
-        if let Err(failure) = submitted {
+        if let Err(failure) = self.clients.submit(&self.ctx, id, session, command, admitted) {
             self.outbox.answer(id, Err(failure));
         }
     }

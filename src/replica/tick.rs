@@ -1,13 +1,11 @@
 //! Timer-driven work, run on each [`super::Input::Tick`].
 
-use super::clients::Transfer;
 use super::consensus::{fast_failover, propose};
 use super::health::StallAction;
 use super::inbound::validate;
 use super::membership::changes::LeaderAction;
 use super::membership::plan::MemberChange;
 use super::{Replica, rng, start};
-use crate::session::signals::Receipt;
 use crate::tree::{Command, ReplicaId, entry};
 use raft::eraftpb::{Message, MessageType};
 
@@ -27,7 +25,6 @@ impl Replica {
         self.failover.check_silence(&self.ctx, &self.inbound);
         self.tick_failover();
         self.tick_sessions();
-        self.send_receipts();
         self.balance_observers();
         self.levels.tick(&self.ctx, &mut self.outbox, &self.inbound);
         self.watermarks.tick(&self.ctx, &mut self.outbox);
@@ -75,22 +72,6 @@ impl Replica {
         let sessions = self.clients.tick(&self.ctx, &mut self.outbox, may_open);
         if !sessions.is_empty() {
             self.send_keep_alive(sessions, self.ctx.now.monotonic);
-        }
-    }
-
-    /// Reports the large entries that have arrived, and wait only for disks.
-    fn send_receipts(&mut self) {
-        if !self.ctx.leadership.is_local {
-            return self.receipts.report(&self.ctx, &mut self.outbox, &self.persistence);
-        }
-
-        for (session, sequence) in self.receipts.take_arrived(&self.ctx) {
-            let receipt = Receipt::Changes { session, sequence };
-            match self.sessions.replica(session) {
-                Some(own) if own == self.ctx.config.id => self.on_receipt(own, receipt),
-                Some(origin) => self.outbox.send(origin, receipt.into()),
-                None => {}
-            }
         }
     }
 
@@ -164,22 +145,9 @@ impl Replica {
     pub(crate) fn expire(&mut self, fail_all: bool) {
         let (now, limit) = (self.ctx.now.monotonic, self.ctx.config.op_timeout);
         let barriers = self.reads.expire(now, if fail_all { 0 } else { limit });
-        let transfer = self.transfer();
-        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, transfer, fail_all);
+        let is_behind = self.is_catching_up();
+        self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, is_behind, fail_all);
         self.members.expire_requests(&self.ctx, &mut self.outbox);
-    }
-
-    /// Returns the transfer behind which requests may wait although the cluster works.
-    fn transfer(&self) -> Option<Transfer> {
-        self.ctx.leadership.leader?;
-        if self.is_catching_up() {
-            return Some(Transfer::CatchUp);
-        }
-
-        let is_large = self.monitor.is_downloading(&self.ctx)
-            || self.receipts.is_sending()
-            || self.clients.is_sending();
-        is_large.then_some(Transfer::LargeChange)
     }
 
     /// Advances membership requests on the leader, one change at a time. Waits until all entries of

@@ -10,7 +10,7 @@
 //! After a restart, the next daemon moves the session to itself (`cluster/kept_session.rs`).
 
 use super::lease::{KeptSession, Lease, LeaseAction};
-use super::proposals::{Proposals, Yielding};
+use super::proposals::Proposals;
 use super::{Answer, Failure, revoke_grant};
 use crate::tree::{Command, FIRST_LEVEL, Name, Proposal, Reply, SessionId, Tree, Zxid};
 
@@ -189,43 +189,11 @@ impl Client {
         command: Command,
         now: u64,
     ) -> Result<(), Failure> {
-        self.enqueue(id, session, command, None, now)
-    }
-
-    /// Like [`Client::submit`], for a change that may let later ones pass.
-    pub(crate) fn enqueue(
-        &mut self,
-        id: u64,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-        now: u64,
-    ) -> Result<(), Failure> {
         if self.lease.session() != Some(session) {
             return Err(Failure::SessionLost);
         }
-        self.proposals.enqueue(id, session, command, yielding, now);
+        self.proposals.submit(id, session, command, now);
         Ok(())
-    }
-
-    /// Removes the changes that were withdrawn in time, and returns their request ids.
-    pub(crate) fn take_withdrawn(&mut self) -> Vec<u64> {
-        self.proposals.take_withdrawn()
-    }
-
-    /// Returns whether a large change is on the network.
-    pub(crate) fn is_sending(&self) -> bool {
-        self.proposals.is_sending()
-    }
-
-    /// Records that a majority has received the changes up to `sequence`.
-    pub(crate) fn note_arrival(&mut self, sequence: u64) {
-        self.proposals.note_arrival(sequence);
-    }
-
-    /// Sets whether large changes are sent at once. See [`Tree::lacks_receipts`].
-    pub(crate) fn set_unbounded(&mut self, is_unbounded: bool) {
-        self.proposals.set_unbounded(is_unbounded);
     }
 
     /// Registers request `id` as waiting for the next session.
@@ -291,7 +259,6 @@ impl Client {
     /// Renews the lease after the leader has acknowledged the keep-alive sent at `sent`.
     pub fn acknowledged(&mut self, session: SessionId, sent: u64, now: u64) {
         self.lease.renew(session, sent, now);
-        self.proposals.note_round_trip(sent, now);
     }
 
     /// Returns the session whose move the log has yet to confirm.
@@ -318,7 +285,6 @@ impl Client {
     /// Makes the next session request or keep-alive due immediately.
     pub fn leader_changed(&mut self) {
         self.lease.leader_changed();
-        self.proposals.leader_changed();
     }
 
     /// Calls `send` with each proposal of the leased session that is due to be sent to the leader
@@ -326,7 +292,7 @@ impl Client {
     pub fn hand_over(&mut self, term: u64, now: u64, is_leader: bool, send: impl FnMut(&Proposal)) {
         let leased = self.lease.leased();
         if let Some(session) = leased {
-            self.proposals.assign_sequences(session, now);
+            self.proposals.assign_sequences(session);
         }
         self.proposals.send_due(leased, term, now, is_leader, send);
     }

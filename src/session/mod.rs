@@ -32,15 +32,12 @@ pub(crate) mod signals;
 mod tests;
 mod transition;
 mod unanswered_names;
-mod window;
 
 pub(crate) use breaker::Breaker;
 pub(crate) use lease::KeptSession;
 pub(crate) use path_effect::PathEffect;
-pub(crate) use proposals::Yielding;
 pub(crate) use transition::{LeaseChange, Transition, has_ended};
 pub(crate) use unanswered_names::UnansweredNames;
-pub(crate) use window::LARGE_BYTES;
 
 #[doc(hidden)]
 pub use crate::compat::session::*;

@@ -9,21 +9,15 @@
 //! instead: a no-op proposal that follows the same path. If the probe is applied first, the change
 //! was lost and is resent.
 //!
-//! A large change stays in the queue until the client's [`Window`] has room. Later changes wait
-//! behind it, unless it is [`Yielding`].
-//!
 //! A proposal also carries the first sequence number whose result the client has not acknowledged,
 //! and the tree caches the session's results from there on. A client normally learns a result by
 //! applying the entry itself. It consults the cache only after a snapshot skipped the entry, or
 //! after it moved from another replica.
 
-use super::window::{LARGE_BYTES, Window};
 use super::{Answer, Failure, RETRY_AFTER};
 use crate::limits::PROPOSALS_IN_FLIGHT_MAX;
 use crate::tree::{Command, FIRST_LEVEL, Proposal, SessionId, Tree};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The maximum number of times that the retry delay doubles.
 const RETRY_DOUBLINGS: u32 = 3;
@@ -41,23 +35,6 @@ pub(super) struct Proposals {
     /// The session that the sequence numbers belong to.
     session: Option<SessionId>,
     progress: SendProgress,
-    window: Window,
-    /// The earliest time for [`Proposals::probe_window`].
-    probe_at: u64,
-}
-
-/// Marks a change that small ones may pass while it waits for room. No later change can depend on
-/// it, because its caller is blocked. A caller that stops waiting must withdraw it first.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Yielding {
-    is_withdrawn: Arc<AtomicBool>,
-}
-
-impl Yielding {
-    /// Makes the change fail, unless it is already ahead of all that are submitted from now on.
-    pub(crate) fn withdraw(&self) {
-        self.is_withdrawn.store(true, Ordering::SeqCst);
-    }
 }
 
 #[derive(Debug)]
@@ -66,18 +43,6 @@ struct Queued {
     since: u64,
     session: SessionId,
     command: Command,
-    yielding: Option<Yielding>,
-}
-
-impl Queued {
-    fn is_withdrawn(&self) -> bool {
-        self.yielding.as_ref().is_some_and(|it| it.is_withdrawn.load(Ordering::SeqCst))
-    }
-
-    /// Returns whether its reply stands for all earlier changes.
-    fn is_last_word(&self) -> bool {
-        matches!(self.command, Command::CloseSession | Command::Probe { .. })
-    }
 }
 
 #[derive(Debug)]
@@ -135,50 +100,7 @@ impl SendAttempt {
 impl Proposals {
     /// Queues a change in `session`.
     pub(super) fn submit(&mut self, id: u64, session: SessionId, command: Command, now: u64) {
-        self.enqueue(id, session, command, None, now);
-    }
-
-    pub(super) fn enqueue(
-        &mut self,
-        id: u64,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-        now: u64,
-    ) {
-        self.queue.push_back(Queued { id, since: now, session, command, yielding });
-    }
-
-    /// Removes the queued changes that were withdrawn, and returns their request ids.
-    pub(super) fn take_withdrawn(&mut self) -> Vec<u64> {
-        let withdrawn = self.queue.iter().filter(|queued| queued.is_withdrawn());
-        let ids = Vec::from_iter(withdrawn.map(|queued| queued.id));
-
-        self.queue.retain(|queued| !ids.contains(&queued.id));
-        ids
-    }
-
-    /// Returns whether a large change is on the network.
-    pub(super) fn is_sending(&self) -> bool {
-        !self.window.is_empty()
-    }
-
-    /// Records that a majority has received the changes up to `sequence`.
-    pub(super) fn note_arrival(&mut self, sequence: u64) {
-        self.window.note_arrival(sequence.min(self.last_sequence));
-    }
-
-    pub(super) fn note_round_trip(&mut self, sent_at: u64, now: u64) {
-        self.window.note_round_trip(sent_at, now);
-    }
-
-    pub(super) fn set_unbounded(&mut self, is_unbounded: bool) {
-        self.window.is_unbounded = is_unbounded;
-    }
-
-    /// Forgets the transfers to the previous leader, of which nothing more may be heard.
-    pub(super) fn leader_changed(&mut self) {
-        self.window.clear();
+        self.queue.push_back(Queued { id, since: now, session, command });
     }
 
     /// Continues a predecessor's `session`, with sequence numbers above `last_sequence`.
@@ -205,8 +127,6 @@ impl Proposals {
     /// that replica's clock.
     pub(super) fn arrive(&mut self, rebase: impl Fn(u64) -> u64) {
         self.progress = SendProgress::default();
-        self.window.clear();
-        self.probe_at = 0;
         self.queue.iter_mut().for_each(|queued| queued.since = rebase(queued.since));
         for pending in self.pending.values_mut() {
             (pending.since, pending.last_send) = (rebase(pending.since), SendAttempt::default());
@@ -221,34 +141,14 @@ impl Proposals {
 
     /// Assigns sequence numbers to the queued changes of `session`. Stays within the window of
     /// results that the tree stores per session, counted from the oldest unanswered proposal.
-    pub(super) fn assign_sequences(&mut self, session: SessionId, now: u64) {
+    pub(super) fn assign_sequences(&mut self, session: SessionId) {
         self.session = Some(session);
-        self.window.update(now);
-
-        // The changes before this position wait for room, and let small ones pass.
-        let mut position = 0;
         while self.has_room()
-            && let Some(next) = self.queue.get(position).filter(|next| next.session == session)
+            && self.queue.front().is_some_and(|first| first.session == session)
+            && let Some(Queued { id, since, command, .. }) = self.queue.pop_front()
         {
-            let bytes = next.command.data_bytes();
-            let is_large = bytes > LARGE_BYTES;
-            let keeps_place = position > 0 && (is_large || next.is_last_word());
-
-            if keeps_place || is_large && !self.window.has_room(bytes) || next.is_withdrawn() {
-                if next.yielding.is_none() {
-                    return;
-                }
-                position += 1;
-                continue;
-            }
-
-            let Queued { id, since, command, .. } = self.queue.remove(position).expect("it exists");
             self.last_sequence += 1;
             let sequence = self.last_sequence;
-            if is_large {
-                self.window.send(sequence, bytes, now);
-            }
-
             let proposal = Proposal { session, sequence, acknowledged: 0, command };
             let last_send = SendAttempt::default();
             self.pending.insert(sequence, Pending { id, since, proposal, last_send });
@@ -274,9 +174,7 @@ impl Proposals {
         if leased != self.session {
             return;
         }
-        let Some(acknowledged) = self.pending.keys().next().copied() else {
-            return self.probe_window(now, send);
-        };
+        let Some(acknowledged) = self.pending.keys().next().copied() else { return };
         let rescan = self.progress.term != term || now >= self.progress.retry_at;
         let from = if rescan { 0 } else { self.progress.up_to + 1 };
         if rescan {
@@ -303,19 +201,6 @@ impl Proposals {
         self.progress.up_to = self.last_sequence;
     }
 
-    /// Sends a probe if changes wait behind one that has timed out, because that may be lost.
-    fn probe_window(&mut self, now: u64, mut send: impl FnMut(&Proposal)) {
-        let is_due = self.is_sending() && !self.queue.is_empty() && now >= self.probe_at;
-        let Some(session) = self.session.filter(|_| is_due) else { return };
-
-        self.probe_at = now + RETRY_AFTER;
-        self.last_sequence += 1;
-
-        let sequence = self.last_sequence;
-        let command = Command::Probe { level: FIRST_LEVEL };
-        send(&Proposal { session, sequence, acknowledged: sequence, command });
-    }
-
     /// Schedules a retry after Raft has dropped proposals. Ones that it accepted earlier may be
     /// resent too; the tree drops the duplicates.
     pub(super) fn dropped(&mut self, now: u64) {
@@ -329,7 +214,6 @@ impl Proposals {
 
     /// Records that `sequence` was applied. Returns its request id if it was pending.
     pub(super) fn applied(&mut self, sequence: u64) -> Option<u64> {
-        self.note_arrival(sequence);
         if let Some(pending) = self.pending.remove(&sequence) {
             return Some(pending.id);
         }
@@ -351,8 +235,6 @@ impl Proposals {
     pub(super) fn recover_results(&mut self, tree: &Tree) -> Vec<(u64, Answer)> {
         let mut answers = Vec::new();
         let Some(session) = self.session else { return answers };
-
-        self.window.clear();
         self.pending.retain(|sequence, pending| match tree.answer(session, *sequence) {
             None => true,
             Some(answer) => {
@@ -379,7 +261,6 @@ impl Proposals {
     /// Drops the numbered proposals of the ended session, and returns their request ids.
     pub(super) fn session_ended(&mut self) -> Vec<u64> {
         (self.last_sequence, self.session, self.progress) = (0, None, SendProgress::default());
-        self.window.clear();
         std::mem::take(&mut self.pending).into_values().map(|pending| pending.id).collect()
     }
 
@@ -394,11 +275,9 @@ impl Proposals {
     ) -> Vec<(u64, Failure)> {
         let mut failed = Vec::new();
         let late = |first: &Queued| fail_all || now >= first.since + op_timeout;
-        let waits_for_room = leader_known && self.is_sending();
-        let unsent = if waits_for_room { Failure::Unknown } else { Failure::NoQuorum };
         while self.queue.front().is_some_and(late) {
             let queued = self.queue.pop_front().expect("the queue is not empty");
-            failed.push((queued.id, unsent));
+            failed.push((queued.id, Failure::NoQuorum));
         }
         self.pending.retain(|_, pending| {
             let waited = now.saturating_sub(pending.since);

@@ -12,13 +12,12 @@
 //! | [`RoundId`], [`LeaseMark`] | `context` of a read index request | Three numbers, one byte |
 //! | [`Position::Nowhere`] | The index of `Visible` and `Follow` | 2^64 - 1 |
 //! | [`Pledged::Visible`] | `term` of `Pledge` | 0 |
-//! | [`Receipt`] | `term` and `filler` of `Discharge` | 0, and the byte 1 or 2 |
 //! | [`UNAWAITED`] | The id of `AskLog` and `Lead` | 2^64 - 1 |
 //! | [`BarrierId`] | The id of an observer's barrier | 0; the highest bit |
-//! | [`InterestReply`] | The id of the reply to `Interest` | 2^64 - 1 to 2^64 - 5; 2^63 - 1 |
+//! | [`InterestReply`] | The id of the reply to `Interest` | 2^64 - 1 to 2^64 - 4 |
 //! | [`Checkpoint`] | The same | 2^63 plus the index |
 
-use crate::tree::{ReplicaId, SessionId, Zxid};
+use crate::tree::{ReplicaId, Zxid};
 use raft::eraftpb::{Message, MessageType};
 
 /// The id of a replica's request for whose answer no caller waits.
@@ -137,34 +136,6 @@ impl Pledged {
     }
 }
 
-/// What has crossed the network, and may not be on any disk yet.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Receipt {
-    /// A follower has the log of the leader of `term` up to `index`.
-    Log { term: u64, index: Zxid },
-    /// A majority has the changes of `session` up to `sequence`.
-    Changes { session: SessionId, sequence: u64 },
-}
-
-impl Receipt {
-    /// Takes the fields of a `Discharge`. Nobody leads in term 0.
-    pub fn decode(term: u64, zxid: Zxid, end: u64, filler: &[u8]) -> Option<Receipt> {
-        match (term, filler) {
-            (0, [1]) => Some(Receipt::Log { term: end, index: zxid }),
-            (0, [2]) => Some(Receipt::Changes { session: SessionId(zxid), sequence: end }),
-            _ => None,
-        }
-    }
-
-    /// Passes those fields to `message`.
-    pub fn encode<T>(self, message: impl FnOnce(u64, Zxid, u64, Vec<u8>) -> T) -> T {
-        match self {
-            Receipt::Log { term, index } => message(0, index, term, vec![1]),
-            Receipt::Changes { session, sequence } => message(0, session.0, sequence, vec![2]),
-        }
-    }
-}
-
 /// The id of an observer's barrier, which the reply repeats.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct BarrierId {
@@ -219,8 +190,6 @@ pub(crate) enum InterestReply {
     PeerMissedRotation(ReplicaId),
     /// The observer's tree must have this digest once it has reached this index.
     Checkpoint(Checkpoint),
-    /// A majority has received the observer's changes up to this sequence number.
-    Arrived(u64),
 }
 
 impl InterestReply {
@@ -230,8 +199,6 @@ impl InterestReply {
     const PEER_DOWN: u64 = u64::MAX - 3;
     const PEER_MISSED_ROTATION: u64 = u64::MAX - 4;
     const CHECKPOINT: u64 = 1 << 63;
-    /// An older release would take a higher id for a checkpoint, in place of the real one.
-    const ARRIVED: u64 = InterestReply::CHECKPOINT - 1;
 
     pub fn decode(id: u64, as_of: Option<Zxid>) -> InterestReply {
         match (id, as_of) {
@@ -246,7 +213,6 @@ impl InterestReply {
                 let zxid = id - InterestReply::CHECKPOINT;
                 InterestReply::Checkpoint(Checkpoint { zxid, digest })
             }
-            (InterestReply::ARRIVED, Some(sequence)) => InterestReply::Arrived(sequence),
             _ => InterestReply::Answer { id, as_of },
         }
     }
@@ -265,7 +231,6 @@ impl InterestReply {
             InterestReply::Checkpoint(Checkpoint { zxid, digest }) => {
                 message(InterestReply::CHECKPOINT | zxid, Some(digest))
             }
-            InterestReply::Arrived(sequence) => message(InterestReply::ARRIVED, Some(sequence)),
         }
     }
 }
@@ -357,17 +322,9 @@ mod tests {
             InterestReply::PeerUp(ReplicaId(2)),
             InterestReply::PeerDown(ReplicaId(2)),
             InterestReply::Checkpoint(Checkpoint { zxid: 7, digest: 9 }),
-            InterestReply::Arrived(9),
         ] {
             let fields = reply.encode(|id, as_of| format!("{id:x} {as_of:?}"));
             lines.push(format!("{:?}: {fields}", reply.encode(InterestReply::decode)));
-        }
-        let changes = Receipt::Changes { session: SessionId(7), sequence: 9 };
-        for receipt in [Receipt::Log { term: 2, index: 7 }, changes] {
-            receipt.encode(|term, zxid, end, filler| {
-                let decoded = Receipt::decode(term, zxid, end, &filler).unwrap();
-                lines.push(format!("{decoded:?}: {term} {zxid} {end} {filler:?}"));
-            });
         }
 
         let golden = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/signals.txt"));

@@ -1,9 +1,7 @@
 //! Tests of sessions that pass to another process or replica, against a real tree.
 
 use super::*;
-use crate::tree::{
-    Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree, Write, WritePosition,
-};
+use crate::tree::{Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree};
 
 const SECOND: u64 = 1_000_000_000;
 const TIMEOUT: u64 = 9 * SECOND;
@@ -182,87 +180,6 @@ fn a_snapshot_without_the_session_ends_it_once_and_fails_its_changes() {
     assert_eq!(ended.lease, LeaseChange::Lost);
     assert_eq!(Vec::from_iter(ended.into_answers()), [(1, Err(Failure::SessionLost))]);
     assert!(client.on_session_ended(session).is_none());
-}
-
-/// Submits a write of `bytes`, whose request id is also its file.
-fn write(client: &mut Client, id: u64, bytes: usize, yielding: Option<Yielding>) {
-    let data = vec![0; bytes].into();
-    let write = Write { ino: Ino(id), place: WritePosition::End, data, clear_set_id: false };
-    client.enqueue(id, client.session().unwrap(), Command::Write(write), yielding, 0).unwrap();
-}
-
-/// Returns the files of the writes that are sent now, and 0 for any other command.
-fn sent(client: &mut Client, now: u64) -> Vec<u64> {
-    let mut files = Vec::new();
-    client.hand_over(1, now, true, |proposal| match &proposal.command {
-        Command::Write(write) => files.push(write.ino.0),
-        _ => files.push(0),
-    });
-    files
-}
-
-/// Returns a client whose two writes fill the window.
-fn sending() -> Client {
-    let mut client = start(None, TIMEOUT, 0);
-    connect(&mut client, &mut Tree::new(), 0);
-    write(&mut client, 10, 1 << 20, None);
-    write(&mut client, 11, 1 << 20, None);
-    assert_eq!(sent(&mut client, 0), [10, 11]);
-    client
-}
-
-#[test]
-fn small_changes_pass_only_a_large_one_that_yields() {
-    let mut client = sending();
-    write(&mut client, 2, 1 << 20, Some(Yielding::default()));
-    write(&mut client, 3, 1, None);
-    write(&mut client, 4, 1 << 20, None);
-    write(&mut client, 5, 1, None);
-    assert_eq!(sent(&mut client, 0), [3]);
-
-    client.note_arrival(2);
-    assert_eq!(sent(&mut client, 1), [2, 4, 5]);
-}
-
-#[test]
-fn a_withdrawn_change_is_never_sent_and_a_close_waits_for_the_others() {
-    let mut client = sending();
-    let yielding = Yielding::default();
-    write(&mut client, 2, 1 << 20, Some(yielding.clone()));
-    write(&mut client, 3, 1 << 20, Some(Yielding::default()));
-    client.close(4, 0);
-    assert!(sent(&mut client, 0).is_empty());
-
-    yielding.withdraw();
-    client.note_arrival(2);
-    assert!(!sent(&mut client, 1).contains(&2));
-    assert_eq!(client.take_withdrawn(), [2]);
-    assert_eq!(sent(&mut client, 1), [3, 0]);
-}
-
-#[test]
-fn a_change_that_has_timed_out_fills_the_window_until_a_probe_has_passed() {
-    let mut client = sending();
-    write(&mut client, 2, 1 << 20, None);
-    let failed = client.expire(5 * SECOND, 5 * SECOND, true, false);
-    assert_eq!(failed, [2, 10, 11].map(|id| (id, Failure::Unknown)));
-
-    write(&mut client, 3, 1 << 20, None);
-    assert_eq!(sent(&mut client, 5 * SECOND), [0], "a probe");
-    assert!(sent(&mut client, 5 * SECOND).is_empty());
-
-    client.applied(client.session().unwrap(), 3);
-    assert_eq!(sent(&mut client, 5 * SECOND), [3]);
-}
-
-#[test]
-fn nothing_waits_beside_a_replica_without_receipts() {
-    let mut client = sending();
-    write(&mut client, 2, 1 << 20, None);
-    assert!(sent(&mut client, 0).is_empty());
-
-    client.set_unbounded(true);
-    assert_eq!(sent(&mut client, 0), [2]);
 }
 
 #[test]

@@ -9,40 +9,30 @@
 //!
 //! Only earlier replies keep a reply's entry hidden, so such waits form no cycle.
 
-use super::PathEffect;
 use crate::tree::{Change, Ino, Tree, Zxid};
 use crate::util::rules::Rule;
-use std::collections::BTreeSet;
 
 /// The applied entries that have given a name, and whose replies are still held.
 #[derive(Default)]
 pub(crate) struct UnansweredNames {
     names: Vec<NewName>,
-    /// An observer is not asked to confirm a change to an inode that it has never seen. So it does
-    /// not show the entry that has named a directory or link, and its replica judges later ones.
-    is_of_observer: bool,
 }
 
 struct NewName {
     index: Zxid,
-    /// The inodes to which it leads.
-    inodes: BTreeSet<Ino>,
+    ino: Ino,
     /// The first entry that the mount does not show without this name.
     first_hidden: Option<Zxid>,
 }
 
 impl UnansweredNames {
-    pub(crate) fn of_observer() -> UnansweredNames {
-        UnansweredNames { names: Vec::new(), is_of_observer: true }
-    }
-
     /// Follows the tree's last entry. `is_unanswered` tells whether the mount's kernel has asked
     /// for it, and waits for the reply.
     pub(crate) fn on_applied(&mut self, tree: &Tree, changes: &[Change], is_unanswered: bool) {
         let index = tree.zxid();
         for name in self.names.iter_mut().filter(|name| name.first_hidden.is_none()) {
-            let mut touched = changes.iter().flat_map(Change::touched);
-            name.first_hidden = touched.any(|ino| name.inodes.contains(&ino)).then_some(index);
+            let is_touched = changes.iter().flat_map(Change::touched).any(|ino| ino == name.ino);
+            name.first_hidden = is_touched.then_some(index);
         }
 
         if !is_unanswered || !Rule::UnansweredNamesHideChanges.holds() {
@@ -50,32 +40,14 @@ impl UnansweredNames {
         }
 
         for change in changes {
-            if let Change::Added { parent, ino, .. } | Change::Replaced { parent, new: ino, .. } =
-                *change
-            {
-                self.add(tree, parent, ino);
+            if let Change::Added { ino, .. } | Change::Replaced { new: ino, .. } = *change {
+                let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
+                self.names.push(NewName { index, ino, first_hidden: leads_on.then_some(index) });
             }
         }
 
-        for &directory in tree.access_changes() {
-            self.add(tree, directory, directory);
-        }
-    }
-
-    fn add(&mut self, tree: &Tree, parent: Ino, ino: Ino) {
-        let index = tree.zxid();
-        let leads_on = tree.attributes(ino).is_some_and(|it| it.leads_to_others());
-        let effect = match self.is_of_observer && leads_on {
-            true => PathEffect::Any,
-            false => PathEffect::of_name(tree, parent, ino),
-        };
-
-        self.names.push(match effect {
-            PathEffect::LeadsTo(inodes) => NewName { index, inodes, first_hidden: None },
-            PathEffect::Any => {
-                NewName { index, inodes: BTreeSet::new(), first_hidden: Some(index) }
-            }
-        });
+        let guard = |&ino| NewName { index, ino, first_hidden: Some(index) };
+        self.names.extend(tree.access_changes().iter().map(guard));
     }
 
     /// Forgets the names whose replies have left.
@@ -137,14 +109,13 @@ mod tests {
     /// C1, M1
     #[test]
     fn a_change_in_a_closed_directory_is_hidden_until_the_reply() {
-        const CLOSE: Step = |it| it.chmod("/v2", 0o700);
-        assert!(hides(CLOSE, WRITE) && !hides(CLOSE, CREATE));
+        assert!(hides(|it| it.chmod("/v2", 0o700), WRITE));
+        assert!(!hides(|it| it.chmod("/v2/f", 0o600), WRITE));
     }
 
     #[test]
     fn other_changes_pass() {
         assert!(!hides(MKDIR, WRITE) && !hides(CREATE, WRITE) && !hides(WRITE, WRITE));
-        assert!(!hides(|it| it.rename("/v2", "/current"), CREATE));
         assert!(!hides(CREATE, MKDIR) && !hides(MKDIR, CREATE));
     }
 }

@@ -47,12 +47,6 @@ pub fn stamp(bytes: &mut [u8], stamp: Stamp) {
     bytes[1..HEADER_BYTES].copy_from_slice(&stamp.to_le_bytes());
 }
 
-/// Returns the session and the sequence number of an entry, without decoding its command.
-pub(crate) fn sender(bytes: &[u8]) -> Option<(SessionId, u64)> {
-    let body = bytes.get(HEADER_BYTES..)?;
-    bincode::decode_from_slice(body, bincode::config::standard()).ok().map(|(sender, _)| sender)
-}
-
 /// Decodes a log entry. `can` is the highest feature level that the caller supports. Never panics,
 /// even on arbitrary input.
 pub fn decode(bytes: &[u8], can: Level) -> Result<(Stamp, Proposal), EntryError> {

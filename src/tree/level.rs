@@ -88,13 +88,6 @@ impl Program {
         length <= BYTES_MAX_OF_0_1_6 || self.version.split('+').next() != Some("0.1.6")
     }
 
-    /// Returns whether it is a release before 0.1.9, which does not tell the sender of a large
-    /// change when that has arrived.
-    pub(super) fn lacks_receipts(&self) -> bool {
-        let patch = self.version.strip_prefix("0.1.").and_then(|it| it.split('+').next());
-        patch.and_then(|it| it.parse::<u32>().ok()).is_some_and(|patch| patch < 9)
-    }
-
     pub(super) fn is_printable(&self) -> bool {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '+' | '_');
         self.version.len() <= VERSION_BYTES_MAX && self.version.chars().all(is_allowed)

@@ -66,8 +66,6 @@ rules! {
     ElectionsWaitForDisks,
     /// A client gets a session however long a commit takes.
     SessionsOutwaitCommits,
-    /// A client bounds the bytes of large changes that it has on the network.
-    LargeChangesWait,
 }
 
 #[cfg(not(feature = "testing"))]

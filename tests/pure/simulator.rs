@@ -181,10 +181,9 @@ fn clusters_survive_a_new_seed() {
 }
 
 /// The rules on which progress rests. Without them, the code behaves as in 0.1.8.
-const OF_PROGRESS: [Rule; 3] =
-    [Rule::ElectionsWaitForDisks, Rule::SessionsOutwaitCommits, Rule::LargeChangesWait];
+const OF_PROGRESS: [Rule; 2] = [Rule::ElectionsWaitForDisks, Rule::SessionsOutwaitCommits];
 
-/// E11, E12
+/// E11
 #[test]
 fn clusters_make_progress_on_slow_disks_and_links() {
     let further = seeds::variable("KEEPFS_SIM_SEEDS").unwrap_or(0);

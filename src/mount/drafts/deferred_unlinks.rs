@@ -38,7 +38,9 @@ pub(in crate::mount) struct SavedUnlinks {
 
 #[derive(Encode, Decode)]
 struct SavedUnlink {
-    caller: Caller,
+    uid: u32,
+    gid: u32,
+    thread: u32,
     parent: Ino,
     name: Name,
     ino: Ino,
@@ -49,7 +51,9 @@ impl DeferredUnlinks {
     pub fn save(&self) -> SavedUnlinks {
         let DeferredUnlinks { by_thread, reads } = self;
         let save = |DeferredUnlink { caller, parent, name, ino, at: _ }| SavedUnlink {
-            caller,
+            uid: caller.uid,
+            gid: caller.gid,
+            thread: caller.pid,
             parent,
             name,
             ino,
@@ -61,7 +65,8 @@ impl DeferredUnlinks {
 
     /// Their time begins again, because their threads had to wait for this daemon.
     pub fn restore(&self, SavedUnlinks { unlinks, reads }: SavedUnlinks) {
-        for SavedUnlink { caller, parent, name, ino } in unlinks {
+        for SavedUnlink { uid, gid, thread, parent, name, ino } in unlinks {
+            let caller = Caller { uid, gid, pid: thread };
             self.defer(DeferredUnlink { caller, parent, name, ino, at: Instant::now() });
         }
         *self.reads.lock() = reads;

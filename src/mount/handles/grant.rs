@@ -46,7 +46,9 @@ impl Access {
 
 #[derive(Encode, Decode)]
 pub(in crate::mount) struct Grant {
-    opener: Caller,
+    uid: u32,
+    gid: u32,
+    thread: u32,
     /// Those of the opener, which may exit before the file is read.
     rights: Option<FileRights>,
     /// What the `open` was checked against.
@@ -66,7 +68,9 @@ impl Grant {
     /// `generation` is `None` if the opener may read only a draft, which has this `access`.
     pub fn new(opener: Caller, access: Access, generation: Option<u64>) -> Grant {
         let rights = FileRights::of(opener.pid, opener.uid);
-        Grant { opener, rights, access, generation: generation.unwrap_or(0).into() }
+        let Caller { uid, gid, pid: thread } = opener;
+
+        Grant { uid, gid, thread, rights, access, generation: generation.unwrap_or(0).into() }
     }
 
     /// Fails unless the handle may read the file's current version.
@@ -79,11 +83,12 @@ impl Grant {
         }
 
         // An owner could change the mode, and may have done so through this descriptor.
+        let opener = Caller { uid: self.uid, gid: self.gid, pid: self.thread };
         let shown = view.effective(file);
-        let is_allowed_by = |rights| self.opener.may_open_with(rights, &shown, libc::O_RDONLY);
+        let is_allowed_by = |rights| opener.may_open_with(rights, &shown, libc::O_RDONLY);
         let is_allowed = Access::of(&file) == self.access
-            || file.uid == self.opener.uid
-            || self.opener.may_surely_open(&shown, libc::O_RDONLY)
+            || file.uid == opener.uid
+            || opener.may_surely_open(&shown, libc::O_RDONLY)
             || self.rights.as_ref().is_some_and(is_allowed_by);
         if !is_allowed {
             return Err(Errno::EACCES);

@@ -165,7 +165,7 @@ impl Mount {
         self.core.submit_for(
             self,
             caller,
-            Writer { stays_open: flags & libc::O_ACCMODE != libc::O_RDONLY, ..Writer::default() },
+            Writer { issuer: None, stays_open: flags & libc::O_ACCMODE != libc::O_RDONLY },
             self.core.cluster.session(),
             Command::Create(create),
             move |mount, answer| {

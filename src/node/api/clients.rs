@@ -14,7 +14,6 @@ use crate::node::queues::{Job, fail_job};
 use crate::node::shared::Shared;
 use crate::node::{Cluster, Done, Node, SessionCallback, Status};
 use crate::session::ClientId;
-use crate::session::Yielding;
 use crate::tree::{Command, Refusal, SessionId, Tree, Zxid};
 use parking_lot::RwLockReadGuard;
 use std::sync::atomic::Ordering;
@@ -160,7 +159,7 @@ impl PipelinedCluster for NodeClient {
         let submitted = Instant::now();
         let jobs = submissions.drain(..).map(|Submission { session, command, done }| {
             shared.published.metrics.record_submit();
-            Job::Submit { session, command, yielding: None, done, submitted }
+            Job::Submit { session, command, done, submitted }
         });
 
         shared.queues.inbox.send_all(jobs).unwrap_or_else(|jobs| jobs.for_each(fail_job));
@@ -190,20 +189,8 @@ impl Shared {
     }
 
     pub fn submit(&self, session: SessionId, command: Command, done: Done) {
-        self.enqueue(session, command, None, done);
-    }
-
-    /// Like [`Shared::submit`], for a change that may let later ones pass.
-    pub(crate) fn enqueue(
-        &self,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-        done: Done,
-    ) {
-        let submitted = Instant::now();
         self.published.metrics.record_submit();
-        self.queues.send_job(Job::Submit { session, command, yielding, done, submitted });
+        self.queues.send_job(Job::Submit { session, command, done, submitted: Instant::now() });
     }
 
     /// Implements [`Cluster::subscribe`] for one client.

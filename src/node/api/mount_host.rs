@@ -3,12 +3,10 @@
 use super::clients::NodeClient;
 use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
 use crate::cluster::session_lease::SessionLease;
-use crate::cluster::{Done, Yielding};
 use crate::node::Node;
 use crate::node::client_state::ClientState;
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
-use crate::tree::{Command, SessionId};
 use std::time::Duration;
 
 /// The node's own client, or another one.
@@ -44,16 +42,6 @@ impl<C: LocalClient> MountHost for C {
 
     fn request_read_lease(&self, done: LeaseCallback) {
         self.node().queues.send_job(Job::ReadLease { client: self.state().id, done });
-    }
-
-    fn submit_yielding(
-        &self,
-        session: SessionId,
-        command: Command,
-        yielding: Yielding,
-        done: Done,
-    ) {
-        self.node().enqueue(session, command, Some(yielding), done);
     }
 
     fn session_lease(&self) -> &SessionLease {

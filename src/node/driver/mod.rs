@@ -172,9 +172,9 @@ impl Driver {
     fn handle(&mut self, now: Moment, job: Job) {
         match job {
             Job::Input(input) => self.replica.step(now, input),
-            Job::Submit { session, command, yielding, done, submitted } => {
+            Job::Submit { session, command, done, submitted } => {
                 let id = self.register(Pending { done, submitted: Some(submitted) });
-                self.replica.submit(now, id, session, command, yielding);
+                self.replica.step(now, Input::Submit { id, session, command });
             }
             Job::Attach { state, name, kept } => self.attach_client(now, state, name, kept),
             Job::KeepSession { client, reply } => {

@@ -26,7 +26,7 @@ use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::session::signals::{BarrierId, InterestReply, Position, Silence};
-use crate::session::{Breaker, Client, UnansweredNames, Yielding};
+use crate::session::{Breaker, Client, UnansweredNames};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
@@ -146,7 +146,7 @@ impl Driver {
             breaker: Breaker::default(),
             no_quorum_since: Some(now),
             deferred_replies: Vec::new(),
-            unanswered_names: UnansweredNames::of_observer(),
+            unanswered_names: UnansweredNames::default(),
             visible_everywhere: 0,
             barriers: BTreeMap::new(),
             interest_requests: InterestRequests::default(),
@@ -222,10 +222,7 @@ impl Driver {
             Job::Submit { command, done, .. } if self.take_release(&command) => {
                 self.ready_replies.push((done, Ok(Reply::Done)));
             }
-            Job::Submit { session, command, done } => self.submit(session, command, None, done),
-            Job::SubmitYielding { session, command, yielding, done } => {
-                self.submit(session, command, Some(yielding), done);
-            }
+            Job::Submit { session, command, done } => self.submit(session, command, done, now),
             Job::AwaitSession { callback } => {
                 let id = self.register_callback(Box::new(move |answer| match answer {
                     Ok(Reply::Session { session }) => callback(Ok(session)),
@@ -282,20 +279,13 @@ impl Driver {
         self.upstream.as_ref().is_some_and(|upstream| upstream.number() == connection)
     }
 
-    fn submit(
-        &mut self,
-        session: SessionId,
-        command: Command,
-        yielding: Option<Yielding>,
-        done: Done,
-    ) {
-        let now = self.now;
+    fn submit(&mut self, session: SessionId, command: Command, done: Done, now: u64) {
         let id = self.register_callback(done);
         let is_too_new = command.level() > self.shared.tree.read().level();
         let submitted = match () {
             () if self.fails_fast(now) => Err(Failure::NoQuorum),
             () if is_too_new => Err(Failure::Refused(Refusal::TooNew)),
-            () => self.client.enqueue(id, session, command, yielding, now),
+            () => self.client.submit(id, session, command, now),
         };
         if let Err(failure) = submitted {
             self.queue_reply(id, Err(failure));
@@ -356,7 +346,6 @@ impl Driver {
                     self.shared.peers_down.lock().insert(peer, Silence::MissedRotation);
                 }
                 InterestReply::Checkpoint(checkpoint) => self.handle_checkpoint(checkpoint),
-                InterestReply::Arrived(sequence) => self.client.note_arrival(sequence),
                 InterestReply::MoveTo(_) => {}
             },
             // The link thread has handled these.
@@ -437,16 +426,8 @@ impl Driver {
         let leader_known = self.upstream.is_some()
             && !self.health.is_silent()
             && self.cluster_status.leader.is_some();
-        for id in self.client.take_withdrawn() {
-            self.queue_reply(id, Err(Failure::Unknown));
-        }
-
-        // A timeout behind a large change says nothing about the cluster.
-        let is_sending = leader_known && self.client.is_sending();
         for (id, failure) in self.client.expire(now, limit, leader_known, fail_all) {
-            if !is_sending {
-                self.breaker.trip(now);
-            }
+            self.breaker.trip(now);
             self.queue_reply(id, Err(failure));
         }
         let is_expired = |barrier: &Barrier| fail_all || now.saturating_sub(barrier.since) >= limit;

@@ -81,7 +81,7 @@ impl Driver {
         drop(tree);
 
         for command in commands {
-            self.submit(session, command, None, self.orphan_rounds.callback());
+            self.submit(session, command, self.orphan_rounds.callback(), self.now);
         }
         if next.is_some_and(|orphan| orphan.unlinked_at <= self.watermark.up_to) {
             self.report_watermark(session);

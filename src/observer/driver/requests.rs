@@ -92,9 +92,6 @@ impl Driver {
             }
         };
         self.session_command(now).iter().for_each(&mut add);
-        if self.client.is_busy() {
-            self.client.set_unbounded(self.shared.tree.read().lacks_receipts());
-        }
         // In another history, an inode's number can name another file.
         if !self.history.is_pending() {
             self.client.hand_over(self.cluster_status.term, now, false, &mut add);

@@ -27,7 +27,7 @@
 //! travel in spare fields of these and of the observers' messages. `session/signals.rs` lists them.
 //!
 //! Only older versions send `Stand` (an early acknowledgment) and `Recall` (answered with
-//! `Discharge`). A `Discharge` of term 0 is a receipt for large changes.
+//! `Discharge`).
 //!
 //! # Observer messages
 //!

@@ -49,7 +49,7 @@ pub struct Producers {
 }
 
 /// How a producer's data reaches the output, and so what counts as its failure.
-#[derive(Clone, Copy, PartialEq, bincode::Encode, bincode::Decode)]
+#[derive(Clone, Copy, PartialEq)]
 enum Route {
     /// It writes a stream itself.
     Direct,

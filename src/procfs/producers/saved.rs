@@ -5,7 +5,6 @@
 
 use super::{Producer, Producers, Route};
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
-use crate::procfs::pipes::Pipe;
 use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
@@ -13,7 +12,6 @@ use std::os::unix::process::ExitStatusExt;
 #[derive(Encode, Decode)]
 pub(crate) struct SavedProducers {
     running: Vec<SavedProducer>,
-    pipes: BTreeSet<Pipe>,
     failures: Vec<String>,
     unverified: Option<String>,
     is_trusting: bool,
@@ -25,7 +23,8 @@ pub(crate) struct SavedProducers {
 struct SavedProducer {
     process: u32,
     name: String,
-    route: Route,
+    writer: u32,
+    is_job: bool,
     uses_stdout: bool,
 }
 
@@ -35,7 +34,8 @@ impl Producers {
         self.collect_exited();
         let Producers {
             running,
-            pipes,
+            // Only streams trace pipes, and they are not saved.
+            pipes: _,
             failures,
             unverified,
             is_trusting,
@@ -43,17 +43,21 @@ impl Producers {
             has_killed_closer,
         } = &*self;
 
-        let save = |Producer { process, name, route, uses_stdout }: &Producer| SavedProducer {
-            process: process.id,
-            name: name.clone(),
-            route: *route,
-            uses_stdout: *uses_stdout,
+        let save = |Producer { process, name, route, uses_stdout }: &Producer| {
+            let Route::Through { writer, is_job } = *route else { return None };
+            let name = name.clone();
+            Some(SavedProducer {
+                process: process.id,
+                name,
+                writer,
+                is_job,
+                uses_stdout: *uses_stdout,
+            })
         };
         let is_killed = |closer: &TrackedProcess| matches!(closer.fate(), ExitState::Ended(Some(status)) if status.signal().is_some());
 
         SavedProducers {
-            running: running.iter().map(save).collect(),
-            pipes: pipes.clone(),
+            running: running.iter().filter_map(save).collect(),
             failures: failures.clone(),
             unverified: unverified.clone(),
             is_trusting: *is_trusting,
@@ -66,13 +70,14 @@ impl Producers {
     /// the mount is not served yet. At worst, the death of another process drops a draft.
     pub(crate) fn restore(saved: SavedProducers) -> Producers {
         let track = |process| TrackedProcess::with_status(process).ok();
-        let restore = |SavedProducer { process, name, route, uses_stdout }| {
+        let restore = |SavedProducer { process, name, writer, is_job, uses_stdout }| {
+            let route = Route::Through { writer, is_job };
             Some(Producer { process: track(process)?, name, route, uses_stdout })
         };
 
         Producers {
             running: saved.running.into_iter().filter_map(restore).collect(),
-            pipes: saved.pipes,
+            pipes: BTreeSet::new(),
             failures: saved.failures,
             unverified: saved.unverified,
             is_trusting: saved.is_trusting,

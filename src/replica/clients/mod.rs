@@ -12,8 +12,6 @@ mod requests;
 mod tests;
 pub(crate) mod watermarks;
 
-pub(crate) use requests::Transfer;
-
 use super::coherence::{Coherence, Extent, PendingReply};
 use super::context::Context;
 use super::outbox::Outbox;
@@ -42,8 +40,6 @@ pub(crate) struct Clients {
     /// Clients whose lease was renewed since the last `take_extended`.
     extended: Vec<ClientId>,
     breaker: Breaker,
-    /// See [`Client::set_unbounded`].
-    pub(super) is_unbounded: bool,
     /// Replies for the next Ready. Lock grants among them fail if their session is lost first.
     replies: Vec<(SessionId, u64, Answer)>,
 }
@@ -108,7 +104,6 @@ impl Clients {
         let clients = &mut self.by_id;
         self.busy.retain(|id| {
             let Some(client) = clients.get_mut(id) else { return false };
-            client.set_unbounded(self.is_unbounded);
             client.hand_over(term, now, is_leader, &mut send);
             client.is_busy()
         });

@@ -18,7 +18,6 @@ use crate::replica::coherence::{Coherence, Extent};
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::session::interest::Mark;
-use crate::session::signals::InterestReply;
 use crate::session::{ClientId, PendingResult, is_of_observer};
 use crate::tree::{
     Change, Command, Name, Op, Permission, Proposal, ReplicaId, Reply, SessionId, Tree, Zxid,
@@ -310,13 +309,6 @@ impl Relay {
             } else {
                 outbox.answer(held.id, held.answer);
             }
-        }
-    }
-
-    /// Tells a session's observer that its changes up to `sequence` have reached a majority.
-    pub(crate) fn forward_arrival(&self, outbox: &mut Outbox, session: SessionId, sequence: u64) {
-        if let Some(client) = self.by_session.get(&session) {
-            outbox.notify(*client, Notice::of_interest(InterestReply::Arrived(sequence)));
         }
     }
 

@@ -4,30 +4,10 @@ use super::Clients;
 use crate::replica::Failure;
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
-use crate::session::{Client, ClientId, Yielding};
+use crate::session::ClientId;
 use crate::tree::{Command, Reply, SessionId};
 
-/// Data on the network, behind which a request can time out although the cluster works.
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Transfer {
-    LargeChange,
-    /// This replica downloads what a quorum has committed.
-    CatchUp,
-}
-
 impl Clients {
-    /// Returns whether a client has a large change on the network.
-    pub(crate) fn is_sending(&self) -> bool {
-        self.by_id.values().any(Client::is_sending)
-    }
-
-    /// Records that a session's changes up to `sequence` have reached a majority.
-    pub(crate) fn note_arrival(&mut self, session: SessionId, sequence: u64) {
-        if let Some((_, client)) = self.owner_of(session) {
-            client.note_arrival(sequence);
-        }
-    }
-
     /// Returns whether new requests fail immediately, because there is no leader or earlier ones
     /// timed out.
     pub(crate) fn fails_fast(&self, ctx: &Context) -> bool {
@@ -42,7 +22,6 @@ impl Clients {
         id: u64,
         session: SessionId,
         command: Command,
-        yielding: Option<Yielding>,
         admitted: Result<(), Failure>,
     ) -> Result<(), Failure> {
         let unavailable = self.fails_fast(ctx);
@@ -51,7 +30,7 @@ impl Clients {
             return Err(Failure::NoQuorum);
         }
         admitted?;
-        state.enqueue(id, session, command, yielding, ctx.now.monotonic)?;
+        state.submit(id, session, command, ctx.now.monotonic)?;
         self.busy.insert(client);
         Ok(())
     }
@@ -76,30 +55,25 @@ impl Clients {
     }
 
     /// Fails the changes and waits for a session that have reached `op_timeout`, and then the
-    /// expired `barriers`. During a `transfer`, that says nothing about later requests.
+    /// expired `barriers`. While this replica `is_catching_up`, there is a quorum nonetheless.
     pub(crate) fn expire_requests(
         &mut self,
         ctx: &Context,
         outbox: &mut Outbox,
         barriers: Vec<u64>,
-        transfer: Option<Transfer>,
+        is_catching_up: bool,
         fail_all: bool,
     ) {
-        for id in self.by_id.values_mut().flat_map(Client::take_withdrawn) {
-            outbox.answer(id, Err(Failure::Unknown));
-        }
-
         let (now, limit) = (ctx.now.monotonic, ctx.config.op_timeout);
         let leader_known = ctx.leadership.leader.is_some();
         let mut failed = self.expire(now, limit, leader_known, fail_all);
         failed.extend(barriers.into_iter().map(|id| (id, Failure::NoQuorum)));
-        if !failed.is_empty() && transfer.is_none() {
+        if !failed.is_empty() && !is_catching_up {
             self.breaker.trip(now);
         }
 
-        let has_quorum = transfer == Some(Transfer::CatchUp);
         for (id, failure) in failed {
-            outbox.answer(id, Err(if has_quorum { Failure::Unknown } else { failure }));
+            outbox.answer(id, Err(if is_catching_up { Failure::Unknown } else { failure }));
         }
     }
 }

@@ -31,7 +31,7 @@ fn second_waits_behind(
     let mut it = Fixture::new();
     ["/app", "/other"].iter().for_each(|path| _ = it.make(path, NewNode::Directory, 0o755));
     it.make("/app/v1", NewNode::Directory, 0o755).unwrap();
-    for path in ["/app/status", "/app/unread", "/app/v1/f", "/other/f"] {
+    for path in ["/app/status", "/app/v1/f", "/other/f"] {
         it.make(path, NewNode::File, 0o644).unwrap();
     }
     let mut tree = it.tree.clone();
@@ -96,14 +96,10 @@ const NEW_DIRECTORY: Step = |it| it.make("/app/new", NewNode::Directory, 0o755);
 fn a_write_passes_a_change_that_cannot_hide_it() {
     let removal: Step = |it| it.remove("/app/status");
     let rename: Step = |it| it.rename("/app/status", "/app/old");
-    let of_paths: [Step; 4] = [
-        |it| it.rename("/app/v1", "/app/v2"),
-        |it| it.chmod("/app", 0o700),
-        |it| link(it, "/app/current", "v1"),
-        |it| Ok(it.run(["/a", "/b", "/a/c"].map(create)).map(|()| Reply::Done).unwrap()),
-    ];
+    let multi: Step =
+        |it| Ok(it.run(["/a", "/b", "/a/c"].map(create)).map(|()| Reply::Done).unwrap());
 
-    let firsts = [POLLED, NEW_FILE, NEW_DIRECTORY, removal, rename].into_iter().chain(of_paths);
+    let firsts = [POLLED, NEW_FILE, NEW_DIRECTORY, removal, rename, multi].into_iter();
     for (number, first) in firsts.enumerate() {
         let waits = second_waits([first, UNRELATED], Extent::Entry, false);
         assert_eq!(waits, [false; 2], "case {number}");
@@ -122,10 +118,10 @@ fn a_write_waits_for_a_change_to_its_file_or_to_a_path() {
         [NEW_FILE, |it| it.write("/app/new", "x")],
         [|it| it.rename("/other/f", "/app/status"), POLLED],
         [|it| it.rename("/other", "/app/d"), |it| it.write("/app/d/f", "x")],
-        [|it| it.chmod("/app", 0o700), |it| it.write("/app/unread", "x")],
-        [|it| link(it, "/to", "other/f"), UNRELATED],
+        [|it| it.chmod("/app", 0o700), UNRELATED],
+        [|it| link(it, "/app/current", "v1"), UNRELATED],
         [|it| link(it, "/to", "other/new"), |it| it.make("/other/new", NewNode::File, 0o644)],
-        [|it| link(it, "/app/to", "../other"), UNRELATED],
+        [|it| it.rename("/app/v1", "/app/v2"), UNRELATED],
         [|it| link(it, "/app/to", "/mnt/keepfs/other"), UNRELATED],
     ];
 

@@ -77,4 +77,3 @@ pub(crate) mod patience;
 pub(crate) mod probing;
 pub(crate) mod propose;
 pub(crate) mod read_index;
-pub(crate) mod receipts;

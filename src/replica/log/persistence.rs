@@ -31,8 +31,10 @@ pub(crate) struct Persistence {
     /// The jobs that are not yet durable, oldest first.
     backlog: VecDeque<PendingJob>,
     backlog_bytes: usize,
-    /// How long the last jobs that wrote something have taken, in nanoseconds.
-    last_write_time: u64,
+    /// How long the last two writes have taken, in nanoseconds.
+    write_times: [u64; 2],
+    /// When the last one ended.
+    written_at: u64,
     /// The latest hard state handed to the disk.
     hard_state: HardState,
     /// The job that contains the current term and vote.
@@ -70,7 +72,8 @@ impl Persistence {
             durable: 0,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
-            last_write_time: 0,
+            write_times: [0; 2],
+            written_at: 0,
             hard_state: if bootstrap_entries.is_empty() {
                 hard_state
             } else {
@@ -99,14 +102,9 @@ impl Persistence {
         self.backlog.len()
     }
 
-    /// Returns the memory that they take, in bytes.
-    pub(crate) fn backlog_bytes(&self) -> usize {
-        self.backlog_bytes
-    }
-
-    /// Returns how long the last write has taken, or the current one if that is longer.
-    pub(crate) fn write_time(&self, now: u64) -> u64 {
-        self.backlog.front().map_or(0, |job| now - job.since).max(self.last_write_time)
+    /// Returns how long a write takes. One slow write may have been a stall, which has ended.
+    pub(crate) fn write_time(&self) -> u64 {
+        self.write_times[0].min(self.write_times[1])
     }
 
     /// Returns for how long the oldest job has waited, if that is a stall.
@@ -202,7 +200,8 @@ impl Persistence {
         self.durable = number;
         let done = self.backlog.partition_point(|job| job.number <= number);
         if let Some(oldest) = self.backlog.range(..done).find(|job| job.writes) {
-            self.last_write_time = now - oldest.since;
+            self.write_times = [self.write_times[1], now - oldest.since.max(self.written_at)];
+            self.written_at = now;
         }
 
         self.backlog_bytes -= self.backlog.drain(..done).map(|job| job.bytes).sum::<usize>();

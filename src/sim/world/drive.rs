@@ -7,7 +7,6 @@ use super::{Event, FIRST_DIRECT_REQUEST, Packet, World};
 use crate::replica::{
     Answer, Batch, ClientId, Effects, IncarnationCheck, Input, PeerMessage, SessionEvent,
 };
-use crate::session::LARGE_BYTES;
 use crate::sim::env::bandwidth::{self, Route};
 use crate::sim::env::disk::Snapshot;
 use crate::sim::env::network::Delivery;
@@ -20,6 +19,9 @@ use crate::tree::{Change, ReplicaId, Reply, Tree, Zxid};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 use std::io::ErrorKind;
+
+/// The trace gives only the size of a larger message.
+const TRACED_BYTES_MAX: usize = 16 << 10;
 
 impl World {
     /// Gives a replica one input, executes its effects, and starts a snapshot if one is due.
@@ -308,7 +310,7 @@ impl World {
         let raft = decode(&packet.message);
         let summary = match (&raft, packet.message.weight()) {
             (Some(raft), _) => summarize(raft),
-            (None, bytes) if bytes > LARGE_BYTES => format!("{bytes} bytes"),
+            (None, bytes) if bytes > TRACED_BYTES_MAX => format!("{bytes} bytes"),
             (None, _) => format!("{:?}", packet.message),
         };
         self.trace.record(self.now, format_args!("h{from} > h{to} {summary}"));

@@ -1,13 +1,12 @@
 //! Slow trials: asserts that a cluster with the default settings is only slow on slow hardware.
 //!
 //! The seed chooses each host's disk, with syncs of up to 5 s, and its link, down to 1 Mbit/s. One
-//! host then writes 16 large files at once. Later the leader is killed, and at last it returns.
+//! host then writes four large files at once. Later the leader is killed, and at last it returns.
 //! Each time, a small write must commit within a multiple of the delays. Its client repeats it
 //! after a timeout. The checks of safety run as in any other trial.
 
 use super::{FIRST_DIRECT_REQUEST, World};
-use crate::replica::ClientId;
-use crate::session::Yielding;
+use crate::replica::{ClientId, Input};
 use crate::sim::env::bandwidth::Bandwidth;
 use crate::sim::env::disk::{DiskFault, Symptom};
 use crate::sim::env::timing::Timing;
@@ -16,16 +15,17 @@ use crate::sim::workload::context::Request;
 use crate::sim::{MILLISECOND, Report, SECOND, Settings, layout};
 use crate::tree::{Command, Ino, NewNode, Write, WritePosition};
 
-/// What a small write may take on the fastest hardware: a few ticks, and a turn of the window.
+/// What a small write may take on the fastest hardware: a few ticks.
 const BASE: u64 = 2 * SECOND;
-/// Beside large writes, it may take this many syncs and transfers of one large write more.
+/// Beside large writes, it may take this many syncs and transfers of one large write more. It
+/// waits behind them all, on their way to the leader and from there.
 const SYNCS_BESIDE_LARGE: u64 = 4;
-const TRANSFERS_BESIDE_LARGE: u64 = 4;
+const TRANSFERS_BESIDE_LARGE: u64 = 2 * LARGE_WRITES as u64;
 /// After the leader's end, it may take this many syncs more, and twice [`BASE`]. That allows for
 /// failed elections, and for a new session.
 const SYNCS_AFTER_CRASH: u64 = 20;
 
-const LARGE_WRITES: usize = 16;
+const LARGE_WRITES: usize = 4;
 const LARGE_BYTES: u64 = 250_000;
 const FILE: &str = "large";
 /// In bytes per second: 1 Mbit/s, 10 Mbit/s and 1 Gbit/s.
@@ -81,7 +81,7 @@ impl Trial {
         self.write_small(host, "beside large writes", limit)?;
 
         // Every replica gets the rest. One that is behind could not form a quorum before that.
-        let rest = Timing::DEFAULT.op_timeout + 3 * delays.transfer;
+        let rest = Timing::DEFAULT.op_timeout + 2 * delays.transfer;
         let until = self.world.now + rest + LARGE_WRITES as u64 * delays.transfer;
         self.world.run_until(self.world.now + rest);
         while self.world.now < until && !self.world.has_converged() {
@@ -142,16 +142,10 @@ impl Trial {
         for _ in 0..LARGE_WRITES {
             let data = vec![7; LARGE_BYTES as usize].into();
             let write = Write { ino, place: WritePosition::At(0), data, clear_set_id: false };
-            let yielding = Some(Yielding::default());
+            let command = Command::Write(write);
 
             self.last_request += 1;
-            running.replica.submit(
-                now,
-                self.last_request,
-                session,
-                Command::Write(write),
-                yielding,
-            );
+            running.replica.step(now, Input::Submit { id: self.last_request, session, command });
         }
         self.world.drain_effects(host);
         self.world.run_until(self.world.now + 500 * MILLISECOND);

@@ -196,11 +196,6 @@ impl Tree {
         self.programs.get(&member)
     }
 
-    /// Returns whether a member cannot tell its clients a slow disk from a slow link.
-    pub(crate) fn lacks_receipts(&self) -> bool {
-        self.members.iter().filter_map(|it| self.program(it.id)).any(Program::lacks_receipts)
-    }
-
     /// Returns the highest level that all members support, including unreachable ones.
     pub fn level_of_all(&self) -> Level {
         let supported_level = |id| self.program(id).map_or(FIRST_LEVEL, |program| program.level);

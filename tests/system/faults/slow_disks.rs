@@ -31,26 +31,6 @@ fn a_leader_is_elected() {
     eventually("a write works", WAIT, || cluster.try_sh("touch $b/before", WAIT).code == Some(0));
 }
 
-/// E12: sent one at a time, the last of them would time out.
-#[test]
-fn large_writes_do_not_wait_for_each_others_syncs() {
-    if !can_mount() {
-        return;
-    }
-    let probe = Probe::delaying();
-    let mut cluster = slow_cluster(&probe, 0);
-    cluster.add_observer(None, Vec::new());
-    cluster.sh("for n in $(seq 16); do touch $a/$n; done");
-    for replica in &cluster.replicas[..3] {
-        probe.delay_syncs(replica.pid(), Duration::from_millis(1200));
-    }
-
-    for host in ["a", "b", "d"] {
-        let write = format!("dd if=/dev/zero of=${host}/{{}} bs=200K count=1 conv=notrunc");
-        cluster.sh(&format!("seq 16 | xargs -P 16 -I {{}} {write}"));
-    }
-}
-
 /// K2: a restart has only as long as the session's lease.
 #[test]
 fn a_start_waits_for_few_syncs_in_a_row() {

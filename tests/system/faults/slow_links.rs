@@ -72,56 +72,6 @@ fn cluster_on(network: &Network) -> Cluster {
     cluster
 }
 
-/// E12: together, the large writes would need 26 s.
-#[test]
-fn small_writes_pass_large_ones_on_any_host() {
-    if !can_mount() || !can_make_namespaces() {
-        return;
-    }
-    let network = Network::new(4);
-    let mut cluster = cluster_on(&network);
-    cluster.add_observer(network.addresses()[3].1.clone(), Vec::new());
-    cluster.sh("for n in $(seq 32) small; do touch $a/$n; done");
-    (0..4).for_each(|host| network.limit_rate(host, 10_000));
-
-    for host in ["a", "b", "d"] {
-        let write = format!("dd if=/dev/zero of=${host}/{{}} bs=500K count=1 conv=notrunc");
-        let script = format!(
-            "seq 32 | xargs -P 32 -I {{}} {write} status=none 2>&1 & large=$!
-             while kill -0 $large 2>/dev/null; do
-                 date >> $c/small && date >> ${host}/small || exit 1
-                 sleep 0.3
-             done"
-        );
-
-        let ran = cluster.try_sh(&script, WAIT);
-        assert_eq!(ran.code, Some(0), "beside {host}: {}", ran.err);
-        let [errors, timeouts] = ["dd: ", "timed out"].map(|text| ran.out.matches(text).count());
-        assert!(errors == timeouts && (1..32).contains(&errors), "{}", ran.out);
-    }
-}
-
-/// E12, L7: its host has not sent the write when the writer is killed.
-#[test]
-fn a_killed_writer_changes_nothing_under_the_next_lock() {
-    if !can_mount() || !can_make_namespaces() {
-        return;
-    }
-    let network = Network::new(3);
-    let cluster = cluster_on(&network);
-    cluster.sh("touch $a/ahead1 $a/ahead2 $a/guard $a/f");
-    network.limit_rate(0, 3000);
-
-    let script = "exec 3< $a/guard 4<> $a/f; flock 3
-        for n in 1 2; do dd if=/dev/zero of=$a/ahead$n bs=500K count=1 conv=notrunc 3<&- & done
-        sleep 1
-        timeout -s KILL 1 dd if=/dev/zero bs=500K count=1 >&4 || true
-        exec 3<&- 4<&-
-        flock $b/guard sh -c \"echo next > $b/f\"
-        wait; sleep 4; touch $a/ahead1; cat $a/f";
-    assert_eq!(cluster.try_sh(script, WAIT).out.trim_end(), "next");
-}
-
 /// C7, O6: `c` needs 25 s for the copy.
 #[test]
 fn a_replica_that_is_behind_says_so_and_reads_nothing_old() {

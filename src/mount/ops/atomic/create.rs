@@ -103,7 +103,7 @@ impl Mount {
     ) {
         let caller = creation.caller;
         let opener = self.core.records_origins().then(|| self.core.commands.begin_open(caller.pid));
-        let writer = Writer { issuer: opener.flatten().map(|it| it.issuer), ..Writer::default() };
+        let writer = Writer { issuer: opener.flatten().map(|it| it.issuer), stays_open: false };
         let command = WriteCommand::Create(creation.new.clone()).to_command();
 
         self.core.submit_for(self, caller, writer, Some(session), command, move |mount, answer| {

@@ -1,7 +1,7 @@
 //! Publishes a draft, at its last close or when its writer tells others of it.
 
 use crate::cluster::graft::explain;
-use crate::cluster::{Answer, Failure, LARGE_BYTES};
+use crate::cluster::{Answer, Failure};
 use crate::mount::drafts::{Draft, OnPublished, Progress};
 use crate::mount::handles::Closing;
 use crate::mount::kernel::errno;
@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// The pause before a publication whose outcome is unknown is proposed again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A publication with more data than this is not sent again while it may be on its way.
+const LARGE_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::mount) enum Occasion {

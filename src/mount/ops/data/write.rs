@@ -280,7 +280,7 @@ impl Mount {
         let lost = if clear_set_id { self.set_id_cleared_by_write(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
-        let writer = Writer { issuer, stays_open: !is_ticket, is_blocked: true };
+        let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
             Ok(Reply::Written { length, .. }) => {
                 if truncation.is_some() {
@@ -418,7 +418,7 @@ impl Mount {
             } => Some((ino, offset, offset.saturating_add(length))),
             _ => None,
         };
-        let writer = Writer { stays_open: true, ..Writer::default() };
+        let writer = Writer { issuer: None, stays_open: true };
         self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {
             if let (Ok(_), Some((ino, from, to))) = (&answer, zeroed) {
                 mount.core.cache.mapped.zeroed(ino, from, to);
