@@ -102,9 +102,11 @@ impl Persistence {
         self.backlog.len()
     }
 
-    /// Returns how long a write takes. One slow write may have been a stall, which has ended.
-    pub(crate) fn write_time(&self) -> u64 {
-        self.write_times[0].min(self.write_times[1])
+    /// Returns how long a write takes, or the current one if that is longer. A single slow write
+    /// that has ended was only a stall.
+    pub(crate) fn write_time(&self, now: u64) -> u64 {
+        let current = self.backlog.front().map_or(0, |job| now - job.since.max(self.written_at));
+        current.max(self.write_times[0].min(self.write_times[1]))
     }
 
     /// Returns for how long the oldest job has waited, if that is a stall.
