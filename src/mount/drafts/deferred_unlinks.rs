@@ -4,7 +4,7 @@
 //! it is whole. If the process does anything else instead, the removal takes place first.
 
 use crate::mount::{Caller, MountCore};
-use crate::tree::{Command, Ino, Name};
+use crate::tree::{Command, Ino, Name, Tree};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +28,9 @@ pub(in crate::mount) struct DeferredUnlink {
     pub name: Name,
     pub ino: Ino,
     pub at: Instant,
+    /// The file's version at the handover, if an earlier daemon has deferred the removal. Other
+    /// hosts may have saved the file since, and that must not be undone.
+    pub inherited_version: Option<u64>,
 }
 
 #[derive(Default, Encode, Decode)]
@@ -44,20 +47,24 @@ struct SavedUnlink {
     parent: Ino,
     name: Name,
     ino: Ino,
+    version: u64,
 }
 
 impl DeferredUnlinks {
     /// Takes the removals, which this daemon then no longer carries out.
-    pub fn save(&self) -> SavedUnlinks {
+    pub fn save(&self, tree: &Tree) -> SavedUnlinks {
         let DeferredUnlinks { by_thread, reads } = self;
-        let save = |DeferredUnlink { caller, parent, name, ino, at: _ }| SavedUnlink {
-            uid: caller.uid,
-            gid: caller.gid,
-            thread: caller.pid,
-            parent,
-            name,
-            ino,
-        };
+        let save =
+            |DeferredUnlink { caller, parent, name, ino, at: _, inherited_version }| SavedUnlink {
+                version: inherited_version
+                    .unwrap_or_else(|| tree.attributes(ino).map_or(0, |it| it.version)),
+                uid: caller.uid,
+                gid: caller.gid,
+                thread: caller.pid,
+                parent,
+                name,
+                ino,
+            };
 
         let unlinks = std::mem::take(&mut *by_thread.lock()).into_values().map(save).collect();
         SavedUnlinks { unlinks, reads: reads.lock().clone() }
@@ -65,9 +72,12 @@ impl DeferredUnlinks {
 
     /// Their time begins again, because their threads had to wait for this daemon.
     pub fn restore(&self, SavedUnlinks { unlinks, reads }: SavedUnlinks) {
-        for SavedUnlink { uid, gid, thread, parent, name, ino } in unlinks {
+        for SavedUnlink { uid, gid, thread, parent, name, ino, version } in unlinks {
             let caller = Caller { uid, gid, pid: thread };
-            self.defer(DeferredUnlink { caller, parent, name, ino, at: Instant::now() });
+            let inherited_version = Some(version);
+            let at = Instant::now();
+
+            self.defer(DeferredUnlink { caller, parent, name, ino, at, inherited_version });
         }
         *self.reads.lock() = reads;
     }
@@ -99,12 +109,14 @@ impl DeferredUnlinks {
         self.by_thread.lock().remove(&thread)
     }
 
+    /// An inherited removal that its thread has not followed up is forgotten instead.
     pub fn take_overdue(&self) -> Vec<DeferredUnlink> {
         let mut all = self.by_thread.lock();
         let overdue = all.values().filter(|it| it.at.elapsed() >= DEFERRED_FOR);
 
         let threads = Vec::from_iter(overdue.map(|it| it.caller.pid));
-        threads.iter().filter_map(|thread| all.remove(thread)).collect()
+        let taken = threads.iter().filter_map(|thread| all.remove(thread));
+        taken.filter(|it| it.inherited_version.is_none()).collect()
     }
 }
 
@@ -112,10 +124,12 @@ impl MountCore {
     /// Carries out a deferred removal, unless the name has another file by now.
     pub(in crate::mount) fn finish_unlink(
         self: &Arc<Self>,
-        DeferredUnlink { caller, parent, name, ino, .. }: DeferredUnlink,
+        DeferredUnlink { caller, parent, name, ino, inherited_version, .. }: DeferredUnlink,
         then: Box<dyn FnOnce() + Send>,
     ) {
-        if self.cluster.tree().lookup(parent, &name) != Ok(ino) {
+        let version = self.cluster.tree().attributes(ino).map(|it| it.version);
+        let is_saved_since = inherited_version.is_some() && inherited_version != version;
+        if is_saved_since || self.cluster.tree().lookup(parent, &name) != Ok(ino) {
             return then();
         }
 

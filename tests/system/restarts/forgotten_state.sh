@@ -18,6 +18,14 @@ start
 wait $installer
 holds o/d/installed new
 
+# A removal that nothing follows does not undo what another host saves during the restart.
+./install -c 'import os; os.unlink("h/d/installed")'
+stop
+echo mine >o/d/installed
+start
+sleep 4
+holds o/d/installed mine
+
 # A producer that is killed after the restart drops its draft, and one that finishes does not.
 printf '#!/bin/bash\necho $$ >$1.pid; echo half; read <$1.fifo\n' >generate
 chmod +x generate

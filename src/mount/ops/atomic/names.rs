@@ -142,6 +142,7 @@ impl Mount {
                 parent,
                 name: name.into(),
                 ino: file.ino,
+                inherited_version: None,
                 at,
             })
     }
