@@ -261,9 +261,7 @@ impl Replica {
     }
 
     fn persisted(&mut self, number: u64) {
-        let Some(number) = self.persistence.persisted(number, self.ctx.now.monotonic) else {
-            return;
-        };
+        let Some(number) = self.persistence.persisted(number) else { return };
         self.ctx.raw.on_persist_ready(number);
         if let Some(index) = self.persistence.take_restored()
             && index > self.ctx.raw.raft.raft_log.applied

@@ -5,9 +5,10 @@
 //! replica that knows of an election stops its timer: until its own vote is durable, and then for
 //! an *allowance*. The timer's random part runs afterward, and so still separates the candidates.
 //!
-//! The allowance is twice the time of a write, which is nothing on a healthy disk. The other disks
-//! may be slower, so each election that fails also doubles the timeout. Only the elections that
-//! this process has seen count. A partition or an empty log therefore adds nothing.
+//! The allowance is twice the wait of the write in progress, which is nothing on a healthy disk. An
+//! earlier write does not count: it may have met a stall that is over. Each election that fails
+//! also doubles the timeout. Only those that this process has seen count, so a partition or an
+//! empty log adds nothing.
 
 use crate::replica::context::Context;
 use crate::replica::log::persistence::Persistence;
@@ -66,7 +67,7 @@ impl Patience {
 
         let doubled = |times: u32| ((1 << times) - 1) * ctx.config.election_timeout;
         let failed = self.elections.saturating_sub(1).min(DOUBLINGS_MAX);
-        let for_disk = 2 * disk.write_time(ctx.now.monotonic);
+        let for_disk = 2 * disk.waiting_time(ctx.now.monotonic);
         for_disk.clamp(doubled(failed), doubled(DOUBLINGS_MAX))
     }
 

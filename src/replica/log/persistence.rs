@@ -31,10 +31,6 @@ pub(crate) struct Persistence {
     /// The jobs that are not yet durable, oldest first.
     backlog: VecDeque<PendingJob>,
     backlog_bytes: usize,
-    /// How long the last two writes have taken, in nanoseconds.
-    write_times: [u64; 2],
-    /// When the last one ended.
-    written_at: u64,
     /// The latest hard state handed to the disk.
     hard_state: HardState,
     /// The job that contains the current term and vote.
@@ -51,7 +47,6 @@ struct PendingJob {
     number: u64,
     since: u64,
     bytes: usize,
-    writes: bool,
 }
 
 /// The disk work that one Ready requires.
@@ -72,8 +67,6 @@ impl Persistence {
             durable: 0,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
-            write_times: [0; 2],
-            written_at: 0,
             hard_state: if bootstrap_entries.is_empty() {
                 hard_state
             } else {
@@ -102,11 +95,9 @@ impl Persistence {
         self.backlog.len()
     }
 
-    /// Returns how long a write takes, or the current one if that is longer. A single slow write
-    /// that has ended was only a stall.
-    pub(crate) fn write_time(&self, now: u64) -> u64 {
-        let current = self.backlog.front().map_or(0, |job| now - job.since.max(self.written_at));
-        current.max(self.write_times[0].min(self.write_times[1]))
+    /// Returns for how long the oldest job has waited, or 0 if there is none.
+    pub(crate) fn waiting_time(&self, now: u64) -> u64 {
+        self.backlog.front().map_or(0, |job| now - job.since)
     }
 
     /// Returns for how long the oldest job has waited, if that is a stall.
@@ -167,8 +158,7 @@ impl Persistence {
         entries.splice(..0, self.bootstrap_entries.drain(..));
 
         let bytes = JOB_BYTES + entries.iter().map(super::size).sum::<usize>();
-        let writes = !entries.is_empty() || hard_state != self.hard_state;
-        self.backlog.push_back(PendingJob { number, since: now, bytes, writes });
+        self.backlog.push_back(PendingJob { number, since: now, bytes });
         self.backlog_bytes += bytes;
         self.emitted = number;
 
@@ -193,7 +183,7 @@ impl Persistence {
     /// Records that all jobs up to `number` are durable.
     ///
     /// Returns the Ready number to report to Raft, or `None` if it was already reported.
-    pub(crate) fn persisted(&mut self, number: u64, now: u64) -> Option<u64> {
+    pub(crate) fn persisted(&mut self, number: u64) -> Option<u64> {
         assert!(number <= self.emitted, "the disk reports job {number}, which it was never given");
         if number <= self.durable {
             return None;
@@ -201,11 +191,6 @@ impl Persistence {
 
         self.durable = number;
         let done = self.backlog.partition_point(|job| job.number <= number);
-        if let Some(oldest) = self.backlog.range(..done).find(|job| job.writes) {
-            self.write_times = [self.write_times[1], now - oldest.since.max(self.written_at)];
-            self.written_at = now;
-        }
-
         self.backlog_bytes -= self.backlog.drain(..done).map(|job| job.bytes).sum::<usize>();
         Some(if self.has_outstanding_jobs() { number } else { self.last_ready })
     }
