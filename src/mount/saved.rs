@@ -201,7 +201,7 @@ impl Mount {
             handles: HandleDetails::default(),
             drafts: drafts.save_details(),
             scratch_files: scratch_files.save(),
-            unlinks: deferred_unlinks.save(tree),
+            unlinks: deferred_unlinks.save(),
         };
 
         SavedMount {

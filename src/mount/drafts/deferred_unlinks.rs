@@ -4,7 +4,7 @@
 //! it is whole. If the process does anything else instead, the removal takes place first.
 
 use crate::mount::{Caller, MountCore};
-use crate::tree::{Command, Ino, Name, Tree};
+use crate::tree::{Command, Ino, Name};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -28,9 +28,11 @@ pub(in crate::mount) struct DeferredUnlink {
     pub name: Name,
     pub ino: Ino,
     pub at: Instant,
-    /// The file's version at the handover, if an earlier daemon has deferred the removal. Other
-    /// hosts may have saved the file since, and that must not be undone.
-    pub inherited_version: Option<u64>,
+    /// The file's version at that time.
+    pub version: u64,
+    /// Whether an earlier daemon has deferred it. Other hosts may have saved the file since, and
+    /// that must not be undone.
+    pub is_inherited: bool,
 }
 
 #[derive(Default, Encode, Decode)]
@@ -52,18 +54,19 @@ struct SavedUnlink {
 
 impl DeferredUnlinks {
     /// Takes the removals, which this daemon then no longer carries out.
-    pub fn save(&self, tree: &Tree) -> SavedUnlinks {
+    pub fn save(&self) -> SavedUnlinks {
         let DeferredUnlinks { by_thread, reads } = self;
         let save =
-            |DeferredUnlink { caller, parent, name, ino, at: _, inherited_version }| SavedUnlink {
-                version: inherited_version
-                    .unwrap_or_else(|| tree.attributes(ino).map_or(0, |it| it.version)),
-                uid: caller.uid,
-                gid: caller.gid,
-                thread: caller.pid,
-                parent,
-                name,
-                ino,
+            |DeferredUnlink { caller, parent, name, ino, version, at: _, is_inherited: _ }| {
+                SavedUnlink {
+                    version,
+                    uid: caller.uid,
+                    gid: caller.gid,
+                    thread: caller.pid,
+                    parent,
+                    name,
+                    ino,
+                }
             };
 
         let unlinks = std::mem::take(&mut *by_thread.lock()).into_values().map(save).collect();
@@ -74,10 +77,17 @@ impl DeferredUnlinks {
     pub fn restore(&self, SavedUnlinks { unlinks, reads }: SavedUnlinks) {
         for SavedUnlink { uid, gid, thread, parent, name, ino, version } in unlinks {
             let caller = Caller { uid, gid, pid: thread };
-            let inherited_version = Some(version);
             let at = Instant::now();
 
-            self.defer(DeferredUnlink { caller, parent, name, ino, at, inherited_version });
+            self.defer(DeferredUnlink {
+                caller,
+                parent,
+                name,
+                ino,
+                at,
+                version,
+                is_inherited: true,
+            });
         }
         *self.reads.lock() = reads;
     }
@@ -116,7 +126,7 @@ impl DeferredUnlinks {
 
         let threads = Vec::from_iter(overdue.map(|it| it.caller.pid));
         let taken = threads.iter().filter_map(|thread| all.remove(thread));
-        taken.filter(|it| it.inherited_version.is_none()).collect()
+        taken.filter(|it| !it.is_inherited).collect()
     }
 }
 
@@ -124,11 +134,11 @@ impl MountCore {
     /// Carries out a deferred removal, unless the name has another file by now.
     pub(in crate::mount) fn finish_unlink(
         self: &Arc<Self>,
-        DeferredUnlink { caller, parent, name, ino, inherited_version, .. }: DeferredUnlink,
+        DeferredUnlink { caller, parent, name, ino, version, is_inherited, .. }: DeferredUnlink,
         then: Box<dyn FnOnce() + Send>,
     ) {
-        let version = self.cluster.tree().attributes(ino).map(|it| it.version);
-        let is_saved_since = inherited_version.is_some() && inherited_version != version;
+        let current = self.cluster.tree().attributes(ino).map(|it| it.version);
+        let is_saved_since = is_inherited && current != Some(version);
         if is_saved_since || self.cluster.tree().lookup(parent, &name) != Ok(ino) {
             return then();
         }

@@ -26,6 +26,21 @@ start
 sleep 4
 holds o/d/installed mine
 
+# Nor does one whose thread goes on, even if the save came before the stop.
+rm removed
+./install -c '
+import os
+os.unlink("h/d/installed")
+open("removed", "w").close(), open("resume").read()
+os.mkdir("h/d/other")' & installer=$!
+soon test -e removed
+echo newer >o/d/installed
+stop
+echo >resume
+start
+wait $installer
+holds o/d/installed newer
+
 # A producer that is killed after the restart drops its draft, and one that finishes does not.
 printf '#!/bin/bash\necho $$ >$1.pid; echo half; read <$1.fifo\n' >generate
 chmod +x generate

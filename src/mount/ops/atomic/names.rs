@@ -142,7 +142,8 @@ impl Mount {
                 parent,
                 name: name.into(),
                 ino: file.ino,
-                inherited_version: None,
+                version: file.version,
+                is_inherited: false,
                 at,
             })
     }
