@@ -64,17 +64,23 @@ soon not grep -q 'not saved' h/.keepfs/status
 # A user who opens the file after another host's draft has become private never reads that draft.
 chmod 755 .
 for leave in : restart; do
-    rm -f o/d/private opened go
+    rm -f o/d/private opened go closed
     echo public >o/d/private
     mkfifo -m 666 go
-    exec 3>o/d/private
-    chmod 600 o/d/private
+    python3 -Sc '
+import os
+fd = os.open("o/d/private", os.O_WRONLY | os.O_TRUNC)
+os.fchmod(fd, 0o600)
+open("closed", "w").close(), open("resume").read()
+os.write(fd, b"secret"), os.close(fd)' & writer=$!
+    soon test -e closed
     setpriv --reuid 1000 --regid 1000 --clear-groups sh -c \
         'exec 3<h/d/private; echo yes; read line <go; cat <&3' >opened 2>&1 & reader=$!
     soon test -s opened
-    $leave 3>&-
-    echo secret >&3
-    exec 3>&-
+    holds opened yes
+    $leave
+    echo >resume
+    wait $writer
     echo >go
     never wait $reader
     grep -q 'Permission denied' opened
