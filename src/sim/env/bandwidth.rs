@@ -48,6 +48,12 @@ impl<T> Bandwidth<T> {
         was_idle
     }
 
+    /// Drops what a host has not sent yet, because it has lost its power.
+    #[cfg(feature = "testing")]
+    pub fn drop_unsent(&mut self, host: usize) {
+        self.queues.retain(|route, _| route.from != host);
+    }
+
     /// Gives each connection its share of one [`STEP`], and returns the messages that are complete.
     pub fn step(&mut self) -> Vec<T> {
         let routes = Vec::from_iter(self.queues.keys().copied());

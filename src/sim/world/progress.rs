@@ -92,6 +92,7 @@ impl Trial {
         let leader = leader.ok_or("the large writes have cost the cluster its leader")?;
         let limit = 2 * BASE + SYNCS_AFTER_CRASH * delays.sync;
         self.world.cut_power(leader);
+        self.world.bandwidth.iter_mut().for_each(|links| links.drop_unsent(leader));
         self.write_small((leader + 1) % hosts, "after the leader's end", limit)?;
 
         self.world.start(leader);
