@@ -1,6 +1,8 @@
-//! The source paths, relative links and anchors in the Markdown pages exist.
+//! The source paths, relative links and anchors in the Markdown pages exist, and the pages of
+//! limits link to the promises that they cite.
 
 use super::{LAYERS, files_with_extension, report};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -77,7 +79,7 @@ fn links_in_the_docs_resolve() {
     report(problems);
 }
 
-/// Returns whether the file and the heading that `link` on `page` refers to exist.
+/// Returns whether the file and the anchor that `link` on `page` refers to exist.
 fn resolves(page: &Path, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { page.to_owned() } else { page.parent().unwrap().join(file) };
@@ -109,7 +111,8 @@ fn relative_links(text: &str) -> Vec<String> {
     without_titles.filter(|target| !target.contains(':')).map(str::to_owned).collect()
 }
 
-/// Returns the anchors that GitHub gives the headings. A repeated one gets `-1`, `-2` and so on.
+/// Returns the anchors that GitHub gives the headings, and then those of the lines
+/// `<a id="NAME"></a>`. A repeated heading gets `-1`, `-2` and so on.
 fn anchors(text: &str) -> Vec<String> {
     let mut anchors = Vec::new();
     for line in prose_lines(text).filter(|line| line.starts_with('#')) {
@@ -119,7 +122,77 @@ fn anchors(text: &str) -> Vec<String> {
         let mut candidates = std::iter::once(slug.clone()).chain(numbered);
         anchors.extend(candidates.find(|candidate| !anchors.contains(candidate)));
     }
+    anchors.extend(prose_lines(text).filter_map(explicit_anchor).map(str::to_owned));
     anchors
+}
+
+fn explicit_anchor(line: &str) -> Option<&str> {
+    line.strip_prefix("<a id=\"")?.strip_suffix("\"></a>")
+}
+
+#[test]
+fn the_limits_link_to_the_promises_that_they_cite() {
+    let reference = Path::new(ROOT).join("docs/reference");
+    let semantics = fs::read_to_string(reference.join("semantics.md")).unwrap();
+    let subjects = files_with_extension("docs/reference/limits", "md");
+    assert!(!subjects.is_empty());
+    let mut pages = vec![(reference.join("limits.md"), "semantics.md")];
+    pages.extend(subjects.into_iter().map(|page| (page, "../semantics.md")));
+
+    let mut problems = Vec::new();
+    for (page, target) in pages {
+        let found = unlinked_promises(&fs::read_to_string(&page).unwrap(), target, &semantics);
+        problems.extend(found.iter().map(|problem| format!("{}: {problem}", page.display())));
+    }
+    report(problems);
+}
+
+/// Returns a problem for each promise id in `text` that is not a link to its promise. `target` is
+/// the relative path of the page whose text is `semantics`.
+fn unlinked_promises(text: &str, target: &str, semantics: &str) -> Vec<String> {
+    let prose = prose_lines(text).collect::<Vec<_>>().join(" ");
+    let prose = prose.split('`').step_by(2).collect::<Vec<_>>().join(" ");
+    // There, S3 names the storage protocol and not the promise.
+    let prose = prose.replace("S3 bucket", "bucket");
+
+    let mut problems = Vec::new();
+    for id in promise_ids(&prose) {
+        let anchor = id.to_lowercase();
+        let link = format!("[{id}]({target}#{anchor})");
+        let promise = format!("<a id=\"{anchor}\"></a>\n**{id}**");
+        if promise_ids(&prose.replace(&link, " ")).contains(id) {
+            problems.push(format!("write {id} as {link}"));
+        } else if !semantics.contains(&promise) {
+            problems.push(format!("{target} has no promise {id} with an anchor above it"));
+        }
+    }
+    problems
+}
+
+/// Returns the words that consist of a capital letter and a number.
+fn promise_ids(prose: &str) -> BTreeSet<&str> {
+    let is_id = |word: &str| {
+        let number = word.strip_prefix(|c: char| c.is_ascii_uppercase());
+        number.is_some_and(|number| number.parse::<u32>().is_ok())
+    };
+    prose.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| is_id(word)).collect()
+}
+
+#[test]
+fn a_promise_id_must_lead_to_its_own_promise() {
+    let semantics = "<a id=\"c1\"></a>\n**C1** a\n\n**C2** b\n\n<a id=\"c3\"></a>\n**C4** c\n";
+    let problems = |text: &str| unlinked_promises(text, "s.md", semantics).len();
+    assert_eq!(problems("([C1](s.md#c1)), `C2`, an S3\nbucket, UTF-8\n```\nC3\n```\n"), 0);
+    assert_eq!(problems("[C1](s.md#c1) and C1"), 1);
+    assert_eq!(problems("[C1](s.md#c3)"), 1);
+    assert_eq!(problems("[C1](other.md#c1)"), 1);
+    assert_eq!(problems("[C2](s.md#c2), [C3](s.md#c3), [C9](s.md#c9)"), 3);
+}
+
+#[test]
+fn explicit_anchors_are_found() {
+    let text = "# Files\n<a id=\"f1\"></a>\n**F1** a\n```\n<a id=\"f2\"></a>\n```\n";
+    assert_eq!(anchors(text), ["files", "f1"]);
 }
 
 #[test]
