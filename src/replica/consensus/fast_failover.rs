@@ -6,6 +6,9 @@
 //! the longest log campaigns. If that fails, the next one follows a heartbeat later, plus the time
 //! that slow disks need (`patience.rs`). One follower's broken link therefore triggers nothing.
 //!
+//! A candidate reports no more, and asks for votes only once its disk has its term. So a later
+//! candidate needs a majority that is still reporting: without one, it could only split the vote.
+//!
 //! The campaign bypasses the followers' leader lease, like one after a leadership transfer. That
 //! lease only prevents needless elections; Raft is safe whenever an election happens. A late,
 //! duplicated or false report thus costs at most an election. A leader is not challenged during the
@@ -101,6 +104,21 @@ impl Failover {
         Some(before * (heartbeat + allowance) + for_report)
     }
 
+    /// Returns whether a majority has reported within the last heartbeat, with `own`.
+    fn majority_still_reports(
+        &self,
+        own: FailureReport,
+        voters: &Electorate,
+        heartbeat: u64,
+    ) -> bool {
+        let reports = voters.active.iter().filter_map(|id| self.reports.get(id));
+        let fresh = reports
+            .filter(|report| report.term == own.term)
+            .filter(|report| own.received_at < report.received_at + heartbeat);
+
+        fresh.count() + 1 >= voters.majority
+    }
+
     /// Starts a failover if the failed `peer` is the leader. Returns whether a new one has started.
     pub(crate) fn start_if_leader(&mut self, ctx: &Context, peer: ReplicaId) -> bool {
         let is_new = ctx.leadership.leader == Some(peer) && self.term != Some(ctx.leadership.term);
@@ -174,6 +192,7 @@ impl Failover {
         let earliest = ctx.leadership.since + ctx.config.election_timeout;
         if let Some(delay) = delay
             && now >= *self.agreed.get_or_insert(now.max(earliest)) + delay
+            && (delay == 0 || self.majority_still_reports(own, &voters, heartbeat))
             && validate::may_tick(&ctx.raw)
         {
             return true;

@@ -102,7 +102,7 @@ impl Persistence {
 
     /// Returns for how long the oldest job has waited, if that is a stall.
     pub(crate) fn stall(&self, now: u64) -> Option<u64> {
-        self.backlog.front().map(|job| now - job.since).filter(|waited| *waited >= STALL)
+        Some(self.waiting_time(now)).filter(|waited| *waited >= STALL)
     }
 
     /// Returns whether the disk has stalled, and no more work may queue up behind it.
