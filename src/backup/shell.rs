@@ -3,8 +3,10 @@
 use super::model::progress::ProgressTracker;
 use crate::error::Error;
 use jiff::SignedDuration;
+use nix::unistd::{User, geteuid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -36,6 +38,8 @@ const PRIVATE_VARIABLES: [&str; 9] = [
     "NOTIFY_SOCKET",
     "WATCHDOG_",
 ];
+/// The `PATH` of `/etc/crontab`.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Returns a `Command` that runs `command` in bash, or else `sh`, with no standard input.
 pub fn shell(node: &str, command: &str) -> Command {
@@ -47,6 +51,8 @@ pub fn shell(node: &str, command: &str) -> Command {
             shell.env_remove(name);
         }
     }
+    add_cron_variables(&mut shell);
+
     shell
         .args(["-c", &format!("{UNPROTECT}{PIPEFAIL}{command}")])
         .env("KEEPFS_NODE", node)
@@ -54,6 +60,26 @@ pub fn shell(node: &str, command: &str) -> Command {
         .stdin(Stdio::null())
         .process_group(0);
     shell
+}
+
+/// Sets the variables that cron gives a job, where the daemon lacks them. systemd gives a service
+/// of root no `HOME`, in which many programs look for their passwords.
+fn add_cron_variables(command: &mut Command) {
+    let mut set_if_missing = |name: &str, value: OsString| {
+        if std::env::var_os(name).is_none_or(|own| own.is_empty()) {
+            command.env(name, value);
+        }
+    };
+
+    set_if_missing("PATH", DEFAULT_PATH.into());
+    set_if_missing("SHELL", "/bin/sh".into());
+
+    // A container's user need not be in the database.
+    if let Ok(Some(user)) = User::from_uid(geteuid()) {
+        set_if_missing("HOME", user.dir.into());
+        set_if_missing("LOGNAME", user.name.clone().into());
+        set_if_missing("USER", user.name.into());
+    }
 }
 
 /// Waits until a command's pipe is ready for `events`. Fails once `progress` is stopped.
