@@ -21,7 +21,7 @@ const DETACHING: &[&str] = &[
     "src/backup/read/verify/check_command.rs",
     "src/backup/run/command.rs",
     // Dials that have lost a race, and must not delay the winner.
-    "src/node/startup/identity.rs",
+    "src/node/startup/same_cluster.rs",
     "src/observer/fanout.rs",
     "src/observer/search.rs",
     // Lookups of names, which cannot be interrupted.

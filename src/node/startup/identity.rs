@@ -1,6 +1,6 @@
 //! Loads a data directory's identity, or creates it by bootstrapping or joining a cluster.
 
-use super::address;
+use super::{address, same_cluster};
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, permissions};
 use crate::error::Error;
 use crate::limits::REPLICAS_MAX;
@@ -9,12 +9,10 @@ use crate::peers::identity::{Keyring, Token};
 use crate::peers::{self, Listener};
 use crate::replica::is_permanent_refusal;
 use crate::tree::{Incarnation, Member, ReplicaId};
-use crate::util::threads;
-use log::{info, warn};
+use log::info;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
-use std::sync::mpsc;
 
 /// The placeholder id of a replica that has not joined yet.
 const UNASSIGNED: ReplicaId = ReplicaId(0);
@@ -60,11 +58,13 @@ pub(crate) fn check_start(config: &NodeConfig) -> Result<(), Error> {
 
 /// Returns the directory's identity and the cluster's keyring, creating the identity if needed.
 ///
-/// Fails if an existing identity contradicts `config`.
+/// Fails if an existing identity contradicts `config`. `resumes` is whether the replica takes over
+/// the session of its predecessor.
 pub fn load_or_create(
     config: &NodeConfig,
     directory: &DataDirectory,
     listener: &Listener,
+    resumes: bool,
 ) -> Result<(Identity, Keyring), Error> {
     check_start(config)?;
 
@@ -82,7 +82,7 @@ pub fn load_or_create(
         }
         if identity.id != UNASSIGNED {
             let keyring = keyring()?;
-            check_same_cluster(config, &identity, &keyring).map_err(problem)?;
+            same_cluster::check(config, &identity, &keyring, resumes)?;
             return Ok((identity, keyring));
         }
         stored_incarnation = Some(identity.incarnation);
@@ -135,7 +135,7 @@ fn read_key(config: &NodeConfig) -> Result<Keyring, Error> {
         Some(path) => key_file::read(path, &config.data),
         None if has_own => key_file::read(&config.data.join(KEY_FILE), &config.data),
         None => Err(Error::Configuration(
-            "no key: give --key FILE, the same file on every host; `keepfs key --output FILE` \
+            "no key: give --key FILE, the same file on every replica; `keepfs key --output FILE` \
              creates one, once per cluster"
                 .into(),
         )),
@@ -183,67 +183,6 @@ fn check_bootstrap_list(identity: &Identity, list: &[(String, String)]) -> Resul
         )),
         None => Ok(()),
     }
-}
-
-/// Checks that the directory belongs to the cluster that `--join` or `--bootstrap` names.
-///
-/// If none of the given addresses is a known member, asks them for their cluster id. If none can
-/// answer, the replica continues in its stored cluster.
-fn check_same_cluster(
-    config: &NodeConfig,
-    identity: &Identity,
-    keyring: &Keyring,
-) -> Result<(), String> {
-    let Some(cluster) = identity.cluster else { return Ok(()) };
-    let mut given: Vec<&String> = match &config.start {
-        Start::Bootstrap(list) => {
-            let others = list.iter().filter(|(name, _)| *name != identity.name);
-            others.map(|(_, address)| address).collect()
-        }
-        Start::Join(addresses) | Start::JoinByToken(Token { addresses, .. }) => {
-            addresses.iter().collect()
-        }
-        Start::Existing => return Ok(()),
-    };
-    given.retain(|address| {
-        **address != config.listen && Some(*address) != config.advertise.as_ref()
-    });
-    let is_known = |address: &&String| identity.members.iter().any(|m| m.address == **address);
-    if given.is_empty() || given.iter().any(is_known) {
-        return Ok(());
-    }
-    // Ask in parallel: a peer that is running this same check answers only after it finishes.
-    let (sender, answers) = mpsc::channel();
-    for address in given {
-        let (sender, address, keyring) = (sender.clone(), address.clone(), keyring.clone());
-        let (name, incarnation) = (config.name.clone(), identity.incarnation);
-        let query = move || {
-            let answer = peers::cluster_at(&address, &name, incarnation, keyring);
-            let _ = sender.send((address, answer));
-        };
-        if let Err(error) = threads::detach("ask-cluster", query) {
-            warn!("{error}");
-        }
-    }
-    drop(sender);
-    for (address, answer) in answers {
-        match answer {
-            Ok(Some(theirs)) if theirs == cluster => return Ok(()),
-            Ok(Some(theirs)) => {
-                return Err(format!(
-                    "belongs to cluster {cluster:032x}, and {address} to {theirs:032x}; give a \
-                     directory of its own to each cluster"
-                ));
-            }
-            Ok(None) => warn!("the cluster at {address} is still bootstrapping"),
-            Err(error) => warn!("{error}"),
-        }
-    }
-    warn!(
-        "none of the --join or --bootstrap addresses is a known member of cluster \
-         {cluster:032x}, which the data directory belongs to; this replica stays in that cluster"
-    );
-    Ok(())
 }
 
 /// Returns the initial members for a bootstrap list of `(name, address)` pairs.

@@ -4,6 +4,7 @@ pub(crate) mod address;
 pub(crate) mod identity;
 pub(crate) mod new_replica;
 pub(crate) mod recovery;
+mod same_cluster;
 pub(crate) mod single_member;
 
 use super::driver::Driver;
@@ -44,7 +45,8 @@ pub fn start(
         directory.sync_inherited()?;
     }
 
-    let (identity, keyring) = identity::load_or_create(&config, &directory, &listener)?;
+    let (identity, keyring) =
+        identity::load_or_create(&config, &directory, &listener, kept.is_some())?;
     let may_be_stale = identity.cluster.is_some() && directory.is_displaced()?;
     let Opened { disk, snapshots, boot_ids } = open(&directory, faults, may_be_stale)?;
     if may_be_stale && !is_new {

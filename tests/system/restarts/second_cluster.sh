@@ -1,0 +1,40 @@
+# The host that a replica has joined now belongs to another cluster.
+serve() { exec keepfs serve --data "$1.data" --name "$1" --listen "127.0.0.1:$2" "${@:3}"; }
+first() {
+    (serve first 7011 --key "$1" --bootstrap first=127.0.0.1:7011 >>first.log 2>&1) &
+    pid[first]=$!
+    soon keepfs status --at first.data
+}
+second() {
+    (serve second 7012 --key key "$@" >second.log 2>&1) &
+    pid[second]=$!
+}
+end() { kill -INT "${pid[$1]}"; wait "${pid[$1]}"; }
+starts() { second "$@"; soon grep 'runs, listening' second.log; end second; }
+join=(--join 127.0.0.1:7011)
+
+first key
+second "${join[@]}"
+soon sh -c "keepfs member list --at first.data | grep 'second.*voter'"
+end second
+
+# A peer that confirms the cluster, hangs or is down.
+starts "${join[@]}"
+kill -STOP "${pid[first]}"
+starts "${join[@]}"
+kill -KILL "${pid[first]}"
+wait "${pid[first]}" || :
+starts "${join[@]}"
+
+(umask 077; keepfs key >other-key)
+for key in key other-key; do
+    rm -r first.data
+    first $key
+    second "${join[@]}"
+    code=0
+    wait "${pid[second]}" || code=$?
+    equal $code 3
+    grep 'a directory of its own to each cluster' second.log
+    starts
+    end first
+done
