@@ -60,7 +60,7 @@ rules! {
     SlowGatewayCounts,
     /// After a resume, a gateway waits as long as the reaper before it expires the session.
     ResumeWaitsForOldGateway,
-    /// A resumed session keeps its timeout.
+    /// A resumed session keeps at least its timeout.
     ResumeKeepsTimeout,
     /// An election gets the time that the disks need.
     ElectionsWaitForDisks,

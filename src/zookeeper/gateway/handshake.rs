@@ -87,11 +87,11 @@ impl Turn<'_> {
     }
 
     fn attach(&mut self, request: &ConnectRequest<'_>, new_password: Password) -> Result<(), Stop> {
-        // A session keeps its timeout. The client may have given this handshake up, and rely on
-        // what a server with other settings has granted.
+        // A resume never shortens the timeout. The client may have given this handshake up, and
+        // rely on what a server with other settings has granted.
         let mut response = self.connect_response(request, new_password);
         let kept = self.timeout_of(request.session).filter(|_| Rule::ResumeKeepsTimeout.holds());
-        response.timeout_ms = kept.unwrap_or(response.timeout_ms);
+        response.timeout_ms = response.timeout_ms.max(kept.unwrap_or(0));
 
         let ConnectResponse { session, timeout_ms, .. } = response;
         let caller = self.enqueue(Header::default(), Continuation::Attach(response))?;

@@ -192,13 +192,13 @@ fn a_resumed_session_lasts_for_a_pulse_and_its_timeout() {
 }
 
 #[test]
-fn a_session_keeps_its_timeout_at_a_server_with_other_settings() {
+fn a_resume_at_a_server_with_other_settings_can_only_lengthen_the_timeout() {
     let granting = |seconds| {
         let min_session_timeout = Duration::from_secs(seconds);
         Gateway::new(Settings { min_session_timeout, ..Settings::default() }, None, CONNECTIONS_MAX)
     };
 
-    for other in [4, 20] {
+    for (other, lasts) in [(4, 11_400), (20, 21_900)] {
         let mut host = Host::new();
         host.gateway = granting(10);
         let (_, session) = host.open();
@@ -207,7 +207,7 @@ fn a_session_keeps_its_timeout_at_a_server_with_other_settings() {
         let late = host.greet(session, 0);
         host.finish_handshake(late);
 
-        host.wait(11_400);
+        host.wait(lasts);
         assert!(host.is_alive(session), "{other}");
         host.wait(300);
         assert!(!host.is_alive(session), "{other}");
