@@ -4,10 +4,10 @@ use crate::admin::{Daemon, Verb};
 use crate::cli::at::AtArgs;
 use crate::error::Error;
 use crate::procfs;
-use crate::util::terminal::{print_error, print_line};
+use crate::util::terminal::{self, print_error, print_line};
 use crate::zookeeper::follow::cut_over::readiness::Readiness;
 use crate::zookeeper::follow::cut_over::replica::{Ending, Finished, View};
-use crate::zookeeper::follow::cut_over::{self, Options, Replica};
+use crate::zookeeper::follow::cut_over::{self, Jvm, Options, Replica};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -21,6 +21,9 @@ use std::process::ExitCode;
 /// To know ZooKeeper's last write, it must watch the members stop (--wait), or read the logs of
 /// most of them (--logs). Best run it on the host of ZooKeeper's leader, whose logs then make up
 /// for members that stop too quickly.
+///
+/// It compares keepfs's settings with those of the ZooKeeper server on this host. If it finds none
+/// running, it warns, and at a terminal it asks whether to go on.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -57,20 +60,27 @@ pub struct Args {
 
 pub fn run(args: Args) -> Result<ExitCode, Error> {
     let Args { wait, logs, dead, fewer_replicas, accept_differences, force, at } = args;
-    let jvm_arguments = running_servers();
+    let jvms = running_jvms();
+    let confirm = Some(terminal::confirm as _);
     let options =
-        Options { wait, logs, dead, fewer_replicas, accept_differences, jvm_arguments, force };
+        Options { wait, logs, dead, fewer_replicas, accept_differences, jvms, force, confirm };
+
     print_line(cut_over::run(&at.daemon()?, &options, &|line| print_error(line))?);
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the command line of each Java process on this host.
-fn running_servers() -> Vec<Vec<String>> {
-    let jvms = procfs::all_processes().filter(|it| procfs::name(it.id).as_deref() == Some("java"));
-    let words = |line: Vec<u8>| {
-        String::from_utf8_lossy(&line).split_terminator('\0').map(String::from).collect()
+fn running_jvms() -> Vec<Jvm> {
+    let describe = |id: u32| {
+        let line = procfs::command_line_may_wait(id);
+        let line = String::from_utf8_lossy(&line);
+        Jvm {
+            arguments: line.split_terminator('\0').map(String::from).collect(),
+            working_directory: procfs::working_directory_path(id),
+        }
     };
-    jvms.map(|it| words(procfs::command_line_may_wait(it.id))).collect()
+
+    let ids = procfs::all_processes().map(|process| process.id);
+    ids.filter(|id| procfs::name(*id).as_deref() == Some("java")).map(describe).collect()
 }
 
 impl Replica for Daemon {

@@ -159,6 +159,11 @@ pub(crate) fn mount_namespace_path(id: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{id}/ns/mnt"))
 }
 
+/// Returns a path that leads to the working directory of a process.
+pub(crate) fn working_directory_path(id: u32) -> PathBuf {
+    PathBuf::from(format!("/proc/{id}/cwd"))
+}
+
 /// Returns the calling thread's id, or 0 if `/proc` does not provide it.
 pub fn this_thread() -> u32 {
     let link = fs::read_link("/proc/thread-self").unwrap_or_default();

@@ -1,9 +1,11 @@
-//! Prints to the standard streams without panicking when one of them is closed.
+//! Talks to the user on the standard streams, without panicking when one of them is closed.
 
 use super::escape;
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::sync::OnceLock;
+
+const ANSWER_BYTES_MAX: u64 = 4096;
 
 static ERROR_FORMAT: OnceLock<fn(String) -> String> = OnceLock::new();
 
@@ -21,6 +23,18 @@ pub fn print_error(problem: impl Display) {
         None => format!("keepfs: {problem}"),
     };
     let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Asks the user at a terminal, and returns whether to go on. A script always goes on.
+pub(crate) fn confirm(question: &str) -> io::Result<bool> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(true);
+    }
+
+    print_error(format_args!("{question} [y/N]"));
+    let mut answer = String::new();
+    io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer)?;
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
 /// Removes the `(os error 2)` with which Rust ends the description of an errno.

@@ -9,10 +9,10 @@ use crate::error::Error;
 use crate::observer::state::{State, no_certificate};
 use crate::peers::identity::{Keyring, Secret, SignerId};
 use crate::util::atomic_file::{self, PRIVATE};
-use crate::util::escape;
+use crate::util::{escape, terminal};
 use serde_json::json;
 use std::fs::{File, Permissions};
-use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
+use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -25,8 +25,6 @@ use std::time::{Duration, Instant};
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// How long a step waits for the replicas to have equal keys.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest answer to a question that is read.
-const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Generate the key for a new cluster.
 ///
@@ -37,7 +35,7 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 #[command(after_help = "\
 Example:
   keepfs key --output /etc/keepfs.key   generate the key; fails if the file exists
-  scp -p /etc/keepfs.key web2:/etc/     copy it to each host, and pass --key /etc/keepfs.key")]
+  scp -p /etc/keepfs.key web2:/etc/     copy it to each replica, and pass --key /etc/keepfs.key")]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
@@ -55,16 +53,16 @@ enum KeyCommand {
 
 /// Replace the key of a running cluster, in three steps.
 ///
-/// Each step modifies FILE. Copy the file to every host before the next step. Running replicas
-/// reload it within a second. Certificates of both keys are trusted until the last step, which
-/// makes the replicas reconnect. Before it, run `keepfs key renew` on each observer. `finish`
-/// names those that it would cut off, and at a terminal it asks whether to go on.
+/// Each step modifies FILE. Copy the file to every replica before the next step. Observers must not
+/// have it. Running replicas reload it within a second. Certificates of both keys are trusted until
+/// the last step, which makes the replicas reconnect. Before it, run `keepfs key renew` on each
+/// observer. `finish` names those that it would cut off, and at a terminal it asks to go on.
 ///
 /// If a replica on this host uses FILE, a step is refused until the others have the one before it.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
-  keepfs key rotate begin /etc/keepfs.key       then copy the file to every host
+  keepfs key rotate begin /etc/keepfs.key       then copy the file to every replica
   keepfs key rotate switch /etc/keepfs.key      then copy it again
   keepfs key renew                              on each observer
   keepfs key rotate finish /etc/keepfs.key      and once more")]
@@ -199,18 +197,11 @@ fn warn_of_cut_off(keyring: &Keyring) -> Result<bool, Error> {
 
 /// Fails unless the user agrees. A script, or a user who cannot see the question, is not asked.
 fn confirm() -> Result<(), Error> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(());
-    }
+    let answer = terminal::confirm("remove the old key anyway?");
 
-    print_error("remove the old key anyway? [y/N]");
-    let mut answer = String::new();
-    let read = io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
-    read.map_err(Error::file("read", "standard input"))?;
-
-    match &*answer.trim().to_lowercase() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Error::Other("the rotation is not finished; nothing was changed".into())),
+    match answer.map_err(Error::file("read", "standard input"))? {
+        true => Ok(()),
+        false => Err(Error::Other("the rotation is not finished; nothing was changed".into())),
     }
 }
 

@@ -11,6 +11,7 @@
 //! applies the rest and opens its ports.
 
 mod advice;
+mod local_servers;
 mod logs;
 mod observe;
 mod procedure;
@@ -21,4 +22,5 @@ pub(crate) mod replica;
 mod tests;
 mod witness;
 
+pub(crate) use local_servers::Jvm;
 pub(crate) use procedure::{Options, Replica, run};

@@ -1,5 +1,6 @@
 //! The steps of `keepfs cut-over`.
 
+use super::local_servers::{self, Jvm};
 use super::logs::Logs;
 use super::readiness::Readiness;
 use super::refusal::{Members, Refusal};
@@ -36,10 +37,13 @@ pub(crate) struct Options {
     pub dead: Vec<u64>,
     pub fewer_replicas: bool,
     pub accept_differences: bool,
-    /// The command lines of the ZooKeeper servers on this host.
-    pub jvm_arguments: Vec<Vec<String>>,
+    pub jvms: Vec<Jvm>,
     pub force: bool,
+    pub confirm: Option<Confirm>,
 }
+
+/// Asks the operator a question, and returns whether to go on.
+type Confirm = fn(&str) -> std::io::Result<bool>;
 
 /// The replica that carries out the cut-over.
 pub(crate) trait Replica {
@@ -108,13 +112,7 @@ pub(crate) fn run(
         return Err(Refusal::FewReplicas { voters: view.voters, needed }.into());
     }
 
-    for refusal in readiness_refusals(replica, &view, &members, options, tell) {
-        // Without `--wait` ZooKeeper is down already, so a refusal would prolong the outage.
-        if options.wait || !options.force {
-            return Err(refusal.into());
-        }
-        tell(&format!("warning: {refusal}"));
-    }
+    check_readiness(replica, &view, &members, options, tell)?;
 
     let mut procedure = Procedure { replica, options, tell, members, logs, witness };
     procedure.watch(view)?;
@@ -129,14 +127,14 @@ pub(crate) fn run(
     Ok(Report { zxid, gap: Gap::until_now(&procedure.witness) })
 }
 
-/// Returns the reasons why keepfs would not serve all of ZooKeeper's clients.
-fn readiness_refusals(
+/// Fails if keepfs would not serve all of ZooKeeper's clients.
+fn check_readiness(
     replica: &dyn Replica,
     view: &View,
     members: &[EnsembleMember],
     options: &Options,
     tell: &dyn Fn(&str),
-) -> Vec<Refusal> {
+) -> Result<(), Error> {
     let mut readiness = replica.readiness().unwrap_or_else(|error| {
         tell(&format!("warning: the replicas' settings are not checked: {error}"));
         Readiness::default()
@@ -152,11 +150,39 @@ fn readiness_refusals(
     if !options.fewer_replicas && view.has_quorum {
         refusals.extend(readiness.check_replicas(&view.down).err());
     }
+    let mut lacks_jvm = false;
     if !options.accept_differences {
-        refusals.extend(readiness.add_local_settings(members, &options.jvm_arguments, tell).err());
+        match local_servers::find(members, &options.jvms) {
+            Ok(servers) => {
+                lacks_jvm = servers.iter().all(|server| !server.has_jvm);
+                servers.iter().for_each(|server| readiness.add_settings(&server.config));
+            }
+            Err(refusal) => refusals.push(refusal),
+        }
         refusals.extend(readiness.check_settings().err());
     }
-    refusals
+
+    // Without `--wait` ZooKeeper is down already, so a refusal would prolong the outage.
+    let only_warns = options.force && !options.wait;
+    for refusal in refusals {
+        if !only_warns {
+            return Err(refusal.into());
+        }
+        tell(&format!("warning: {refusal}"));
+    }
+
+    if lacks_jvm {
+        tell(
+            "warning: no ZooKeeper server of this ensemble was found running on this host, so \
+             nothing was compared with its JVM's options, such as skipACL and jute.maxbuffer",
+        );
+        if let Some(confirm) = options.confirm.filter(|_| !only_warns)
+            && !confirm("cut over anyway?").map_err(Error::file("read", "standard input"))?
+        {
+            return Err(Refusal::NotCompared.into());
+        }
+    }
+    Ok(())
 }
 
 struct Procedure<'a> {

@@ -2,17 +2,14 @@
 
 use super::refusal::Refusal;
 use crate::cluster::Cluster;
-use crate::cluster::following::EnsembleMember;
 use crate::cluster::health::{ListenerFeature as Feature, ListenerOffer};
 use crate::cluster::history::FullStatus;
 use crate::tree::znodes::{Lifetime, Scheme};
-use crate::zookeeper::import::config::{Overrides, ZooConfig};
-use crate::zookeeper::import::tail::Quiet;
+use crate::zookeeper::import::config::ZooConfig;
 use crate::zookeeper::settings::Settings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long to wait for a replica's first report, and how often to look for it.
@@ -117,47 +114,17 @@ impl Readiness {
         if problems.is_empty() { Ok(()) } else { Err(Refusal::Absent(problems.join(", "))) }
     }
 
-    /// Adds what the imported `zoo.cfg` and the running JVM allow now, if they are on this host.
-    pub(super) fn add_local_settings(
-        &mut self,
-        members: &[EnsembleMember],
-        jvm_arguments: &[Vec<String>],
-        tell: &dyn Fn(&str),
-    ) -> Result<(), Refusal> {
-        let paths = members.iter().filter_map(|it| it.config.as_deref()).map(Path::new);
-        let mut has_seen_jvm = false;
+    /// Adds what a member's settings allow now.
+    pub(super) fn add_settings(&mut self, config: &ZooConfig) {
+        let offer = offer_of(&config.listener);
+        let has_principals = offer.features.contains(&Feature::ShortPrincipals);
+        let logins = config.listener.required_schemes.iter().copied().filter_map(login_for);
 
-        for path in paths.filter(|path| path.is_file()) {
-            let is_it =
-                |word: &String| Path::new(word).canonicalize().ok() == path.canonicalize().ok();
-            let jvm = jvm_arguments.iter().find(|words| words.last().is_some_and(is_it));
-            has_seen_jvm |= jvm.is_some();
-
-            let overrides = Overrides {
-                may_be_absent: true,
-                jvm_arguments: jvm.cloned().unwrap_or_default(),
-                ..Overrides::default()
-            };
-            let config = ZooConfig::read(path, &overrides, &Quiet)
-                .map_err(|error| Refusal::Different(error.to_string()))?;
-            let offer = offer_of(&config.listener);
-
-            let needed = &mut self.needed;
-            needed.features.extend(
-                offer.features.contains(&Feature::ShortPrincipals).then_some(Feature::Kerberos),
-            );
-            needed.features.extend(config.has_sasl_provider.then_some(Feature::Sasl));
-            needed
-                .features
-                .extend(config.listener.required_schemes.iter().copied().filter_map(login_for));
-            needed.features.extend(offer.features);
-            needed.request_bytes = needed.request_bytes.max(offer.request_bytes);
-        }
-
-        if !has_seen_jvm {
-            tell("the imported member does not run here, so its JVM's options are not checked");
-        }
-        Ok(())
+        let needed = &mut self.needed;
+        needed.features.extend(has_principals.then_some(Feature::Kerberos));
+        needed.features.extend(config.has_sasl_provider.then_some(Feature::Sasl));
+        needed.features.extend(logins.chain(offer.features));
+        needed.request_bytes = needed.request_bytes.max(offer.request_bytes);
     }
 
     /// Fails if a replica would refuse what clients do now.

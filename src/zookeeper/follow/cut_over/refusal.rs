@@ -24,6 +24,8 @@ pub(super) enum Refusal {
     Absent(String),
     #[error("keepfs would refuse what ZooKeeper allows: {0}; or give --accept-differences")]
     Different(String),
+    #[error("run the command on a host of ZooKeeper while it runs, or give --accept-differences")]
+    NotCompared,
     #[error(
         "{0} does not lead, but its quorum port accepts connections, so a proxy would hide its \
          stop; let this host reach ZooKeeper's ports directly"

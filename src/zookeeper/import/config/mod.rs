@@ -136,6 +136,10 @@ impl ZooConfig {
         self.own.as_ref().map(|own| own.id)
     }
 
+    pub fn own_quorum_port(&self) -> Option<u16> {
+        self.own.as_ref().map(|own| own.quorum.port)
+    }
+
     /// Makes the replicas use keepfs's own port, because ZooKeeper keeps its quorum ports.
     pub fn leave_quorum_ports(&mut self) {
         let mut servers = Vec::from_iter(self.own.iter_mut().chain(&mut self.others));
@@ -234,7 +238,7 @@ fn publishes_addresses(servers: &[Server], properties: &Properties) -> bool {
 }
 
 /// Returns the directories of the server whose `zoo.cfg` or `dataDir` is `path`.
-pub(super) fn directories_at(path: &Path) -> Result<Directories, Error> {
+pub(crate) fn directories_at(path: &Path) -> Result<Directories, Error> {
     if path.is_dir() {
         let snapshots = version_directory(path, "--logs")?;
         return Ok(Directories { logs: snapshots.clone(), snapshots });

@@ -4,11 +4,13 @@ use super::fixture::MockReplica;
 use crate::cluster::following::{Digests, FollowPhase};
 use crate::cluster::health::{ListenerFeature, ListenerOffer};
 use crate::zookeeper::follow::cut_over::readiness::offer_of;
-use crate::zookeeper::follow::cut_over::{Options, run};
+use crate::zookeeper::follow::cut_over::{Jvm, Options, run};
 use crate::zookeeper::follow::learner::tests::leader::{lead, zxid};
 use crate::zookeeper::settings::Settings;
 use std::cell::{Cell, RefCell};
+use std::fs;
 use std::net::TcpListener;
+use std::path::Path;
 
 fn forced() -> Options {
     Options { force: true, ..Options::default() }
@@ -16,6 +18,68 @@ fn forced() -> Options {
 
 fn waiting() -> Options {
     Options { wait: true, ..forced() }
+}
+
+/// Returns a server that was started in `directory`, with the `zoo.cfg` there.
+fn jvm(option: &str, directory: &Path) -> Jvm {
+    let arguments = ["java", option, "zoo.cfg"].map(String::from).to_vec();
+    Jvm { arguments, working_directory: directory.to_owned() }
+}
+
+/// Returns the directory of a server that has this id and lists itself at the wildcard address.
+fn server_directory(id: u64, quorum_port: &str) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let settings = format!(
+        "dataDir={}\nclientPort=2181\nserver.{id}=0.0.0.0:{quorum_port}:1\nserver.9=other:2:3\n",
+        path.display()
+    );
+
+    fs::create_dir(path.join("version-2")).unwrap();
+    fs::write(path.join("myid"), id.to_string()).unwrap();
+    fs::write(path.join("zoo.cfg"), settings).unwrap();
+    directory
+}
+
+#[test]
+fn a_jvm_is_found_by_its_data_directory_and_else_the_operator_is_asked() {
+    let mut replica = MockReplica::new();
+    replica.readiness.offers.insert("a".into(), offer_of(&Settings::default()));
+    let quorum = replica.member(1).quorum;
+    let port = quorum.rsplit_once(':').unwrap().1;
+
+    for (situation, id, port, refusal) in [
+        ("a member", 2, port, "on a, set zookeeper_skip_acl"),
+        ("a server with another id", 7, port, "run the command on a host of ZooKeeper"),
+        ("a server of another ensemble", 2, "4", "run the command on a host of ZooKeeper"),
+    ] {
+        println!("{situation}");
+        let directory = server_directory(id, port);
+        let jvms = vec![jvm("-Dzookeeper.skipACL=yes", directory.path())];
+        let declining = Options { jvms, confirm: Some(|_| Ok(false)), ..waiting() };
+        replica.assert_refuses(&declining, refusal);
+    }
+
+    let told = RefCell::new(String::new());
+    let agreeing = Options { confirm: Some(|_| Ok(true)), ..waiting() };
+    run(&replica, &agreeing, &|line| told.borrow_mut().push_str(line)).unwrap();
+    assert!(told.take().contains("nothing was compared"));
+}
+
+#[test]
+fn a_jvm_is_compared_through_the_imported_copy_of_its_settings() {
+    let mut replica = MockReplica::new();
+    replica.readiness.offers.insert("a".into(), offer_of(&Settings::default()));
+    let directory = server_directory(1, "4");
+    let original = directory.path().join("zoo.cfg");
+    let copy = directory.path().join("copy.cfg");
+
+    fs::copy(&original, &copy).unwrap();
+    fs::write(&original, fs::read_to_string(&copy).unwrap() + "ssl.crl=true\n").unwrap();
+    replica.change(|it| it.members[0].config = Some(copy.display().to_string()));
+
+    let jvms = vec![jvm("-Dzookeeper.skipACL=yes", directory.path())];
+    replica.assert_refuses(&Options { jvms, ..waiting() }, "on a, set zookeeper_skip_acl");
 }
 
 #[test]
@@ -137,7 +201,7 @@ fn logins_and_options_of_the_jvm_that_a_replica_lacks_are_named() {
     replica.readiness.offers.insert("a".into(), offer_of(&Settings::default()));
     let directory = tempfile::tempdir().unwrap();
     let config = directory.path().join("zoo.cfg").display().to_string();
-    std::fs::write(&config, "dataDir=/absent\nclientPort=2181\n").unwrap();
+    fs::write(&config, "dataDir=/absent\nclientPort=2181\n").unwrap();
     replica.change(|it| it.members[0].config = Some(config.clone()));
     assert!(replica.accept(&forced()).is_empty());
 
@@ -146,8 +210,8 @@ fn logins_and_options_of_the_jvm_that_a_replica_lacks_are_named() {
         ("-Dzookeeper.skipACL=yes", "on a, set zookeeper_skip_acl"),
         ("-Dzookeeper.authProvider.1=com.example.Own", "cannot load authentication providers"),
     ] {
-        let jvm_arguments = vec![vec!["java".into(), option.into(), config.clone()]];
-        replica.assert_refuses(&Options { jvm_arguments, ..waiting() }, remedy);
+        let jvms = vec![jvm(option, directory.path())];
+        replica.assert_refuses(&Options { jvms, ..waiting() }, remedy);
     }
 
     replica.readiness.needed.features.insert(ListenerFeature::Sasl);
