@@ -24,11 +24,14 @@ use crate::system::systemd;
 use fixture::{HERE, PACKAGES, Site, TIMEOUT, clean_root};
 
 #[test]
-fn lintian_finds_no_error() {
+fn lintian_warns_of_nothing() {
     if clean_root().is_none() || !has_programs(&["lintian"]) {
         return;
     }
-    let ran = try_sh(&format!("lintian --fail-on error {}/*-1_*.deb", quoted(&PACKAGES)), TIMEOUT);
+
+    // That tag is about uploads to Debian.
+    let lintian = "lintian --fail-on error,warning --suppress-tags initial-upload-closes-no-bugs";
+    let ran = try_sh(&format!("{lintian} {}/*-1_*.deb", quoted(&PACKAGES)), TIMEOUT);
     assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
 }
 
@@ -41,6 +44,7 @@ fn an_upgrade_keeps_the_daemon_and_a_purge_keeps_the_data() {
             fish/vendor_completions.d/keepfs.fish doc/keepfs/docs/getting-started.md \
             /lib/systemd/system/keepfs-mount.service
         zgrep -A 30 '^==== zstd-sys ' doc/keepfs/third-party-licenses.gz | grep -i copyright
+        test -x doc/keepfs/examples/backup.sh -a -x doc/keepfs/examples/zookeeper_list.py
         zgrep 'N NAMESPACE]' man/man8/mount.keepfs.8.gz");
     host.sh("keepfs init; echo kept > /keep/file; sha256sum /etc/keepfs.* > sums");
     assert!(!host.sh("keepfs status").contains("newer binary"));
