@@ -47,6 +47,13 @@ pub(super) struct Removal {
     departure: Arc<Departure>,
 }
 
+/// A completed removal.
+struct Outcome {
+    members: Vec<MemberStatus>,
+    /// What the operator must know.
+    notes: Vec<String>,
+}
+
 type Observe<'a> = dyn FnMut(Option<String>) -> Result<(), AdminError> + 'a;
 
 impl Removal {
@@ -69,7 +76,7 @@ impl Removal {
         }
 
         let began = Instant::now();
-        self.run(&mut |_| match began.elapsed() < SILENT_WAIT_MAX {
+        let outcome = self.run(&mut |_| match began.elapsed() < SILENT_WAIT_MAX {
             true => Ok(()),
             false => Err(AdminError::Refused(format!(
                 "{} is not removed yet, because it is still handing over its backups: run the \
@@ -77,7 +84,7 @@ impl Removal {
                 self.name
             ))),
         })?;
-        Ok((to_json(self.node.status().members)?, None))
+        Ok((to_json(outcome.members)?, None))
     }
 
     fn stream(&self, to: &mut dyn Write) -> std::io::Result<()> {
@@ -89,15 +96,16 @@ impl Removal {
         send(RemovalEvent::Progress(None))?;
         let outcome = self.run(&mut |activity| Ok(send(RemovalEvent::Progress(activity))?));
 
-        let members = serde_json::json!(self.node.status().members);
         send(match outcome {
-            Ok(notes) => RemovalEvent::Removed { members, notes },
+            Ok(Outcome { members, notes }) => {
+                RemovalEvent::Removed { members: serde_json::json!(members), notes }
+            }
             Err(error) => RemovalEvent::Failed(error.to_string()),
         })
     }
 
-    /// Returns what the operator must know. An error from `observe` cancels the removal.
-    fn run(&self, observe: &mut Observe<'_>) -> Result<Vec<String>, AdminError> {
+    /// An error from `observe` cancels the removal.
+    fn run(&self, observe: &mut Observe<'_>) -> Result<Outcome, AdminError> {
         let mut notes = match self.id {
             Some(_) => self.hand_over(observe).inspect_err(|_| self.departure.cancel())?,
             None => Vec::new(),
@@ -108,13 +116,25 @@ impl Removal {
             Succession::None => self.departure.move_nodes(),
             Succession::Expected => MovedNodes::default(),
         };
+        let before = self.node.status().members;
         self.change_members().inspect_err(|_| self.departure.return_nodes(&nodes))?;
 
         notes.extend(nodes.notes);
         for note in &notes {
             log::info!("removal of {}: {note}", self.name);
         }
-        Ok(notes)
+        Ok(Outcome { members: self.remaining_members(before), notes })
+    }
+
+    /// A replica that has removed itself hears from nobody any more, and may never apply its own
+    /// removal. It reports what it has seen `before`.
+    fn remaining_members(&self, mut before: Vec<MemberStatus>) -> Vec<MemberStatus> {
+        if !before.iter().any(|it| it.is_self && self.id == Some(ReplicaId(it.id))) {
+            return self.node.status().members;
+        }
+
+        before.retain(|member| !member.is_self);
+        before
     }
 
     fn hand_over(&self, observe: &mut Observe<'_>) -> Result<Vec<String>, AdminError> {

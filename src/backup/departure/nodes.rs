@@ -31,7 +31,11 @@ impl Departure {
         for node in owned {
             match self.move_node(&node) {
                 Ok(host) => {
-                    result.notes.push(format!("{}: its host is now {host}", node.name));
+                    result.notes.push(format!(
+                        "{0}: its host is now {host}; to give it back to an observer named {name}, \
+                         write that name into /backup/node/{0}/host on a replica",
+                        node.name
+                    ));
                     result.moved.push(node);
                 }
                 Err(why) => result.notes.push(format!(

@@ -397,7 +397,7 @@ mod tests {
         let mut membership = Membership::default();
         membership.set(&[member(1, false), member(2, true)]);
         let refused = evaluate(&mut membership, MemberRequest::Leave { member: ReplicaId(1) });
-        assert!(refused.unwrap().contains("cannot leave"));
+        assert!(refused.unwrap().contains("is not removed"));
         membership.set(&[member(1, false), member(2, false)]);
         let decided = evaluate(&mut membership, MemberRequest::Leave { member: ReplicaId(1) });
         assert_eq!(decided, Err(Decision::TransferLeadership(None)));

@@ -158,7 +158,11 @@ impl Planner<'_> {
         };
         let voters = || self.members.iter().filter(|member| !member.learner && member.id != id);
         if voters().next().is_none() {
-            return refuse("the last replica with a vote cannot leave".to_owned());
+            return refuse(
+                "the last replica with a vote is not removed: to end the cluster, just stop or \
+                 uninstall keepfs on it"
+                    .to_owned(),
+            );
         }
         let alive = voters().filter(|voter| self.is_responsive(voter.id)).count();
         if !known.learner && alive < raft::majority(voters().count()) {

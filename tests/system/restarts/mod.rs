@@ -301,3 +301,13 @@ fn a_scoped_host_lists_what_is_there_and_runs_jobs_in_a_full_tree() {
 fn other_programs_delay_neither_watchers_nor_tickets() {
     run_on(&["replica"], "busy_host", &String::new);
 }
+
+#[test]
+fn a_replica_refuses_to_start_if_it_has_joined_what_is_now_another_cluster() {
+    run_on(&["observer"], "second_cluster", &String::new);
+}
+
+#[test]
+fn a_replica_that_removes_itself_lists_the_others_as_reachable() {
+    run_on(&["replica"], "own_removal", &String::new);
+}

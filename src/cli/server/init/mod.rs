@@ -216,7 +216,11 @@ fn invite(node: &NodeConfig, members: usize, wanted: usize) -> Result<(), Error>
     let missing = wanted.saturating_sub(members);
     let hosts = match missing {
         0 => {
-            print_line("To add replicas, run `keepfs init --replicas N` with the new total.");
+            print_line(format_args!(
+                "No token is issued, because no replica is missing: the cluster has {members}.\n\
+                 To add replicas, run `keepfs init --replicas N` with the new total.\n\
+                 For a host that only mounts the tree, run `keepfs token --role observer`."
+            ));
             return Ok(());
         }
         1 => "one more host".to_owned(),
