@@ -170,6 +170,12 @@ impl ProgressTracker {
         *self.notes() = Notes::default();
     }
 
+    /// Resets all counters, for another task.
+    pub(crate) fn reset(&self) {
+        self.clear();
+        self.read.store(0, Ordering::Relaxed);
+    }
+
     /// Returns the number of entries of any type found so far.
     pub fn entries(&self) -> u64 {
         self.entries.load(Ordering::Relaxed)

@@ -86,7 +86,7 @@ impl Job {
     fn run_task(self: &Arc<Self>, task: &Task) -> Result<TaskOutcome, Error> {
         let (node, progress, strategy) = (&self.node, &*self.progress, &task.strategy);
         progress.set_activity("beginning".into());
-        progress.tally.clear();
+        progress.tally.reset();
         progress.tally.go_on()?;
         let ticket = strategy.lock.as_deref();
         let ticket = ticket.map(|lock| self.runner.locks.acquire(lock, node, progress));
@@ -241,7 +241,7 @@ impl Job {
     fn verify(&self, snapshot: &str, deadline: Deadline) -> Option<String> {
         self.progress.set_activity("reading it back".into());
         let (target, tally) = (Target::whole(&self.node.name, snapshot), &self.progress.tally);
-        tally.clear();
+        tally.reset();
         let (verifier, shared) = (self.runner.verifier.clone(), tally.clone());
         match deadline
             .run(tally, move || verifier.verify(&target, &VerifyOptions::default(), &shared))

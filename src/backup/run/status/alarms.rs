@@ -145,7 +145,11 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
 
     // The tree's node is made by its first backup, which is then under way.
     if verdict.health.is_waiting() {
-        return (node.name != TREE_NODE).then(|| problem("no backup yet", verdict.first_backup));
+        let cause = match verdict.awaited.as_ref().filter(|_| has_public_status(backup_dir, node)) {
+            Some(source) => format!("no backup yet of {source}"),
+            None => "no backup yet".to_owned(),
+        };
+        return (node.name != TREE_NODE).then(|| problem(&cause, verdict.first_backup));
     }
 
     let worst = (verdict.failures.iter().chain(&verdict.notices))

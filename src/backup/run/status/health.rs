@@ -33,6 +33,8 @@ pub(crate) struct Verdict {
     pub notices: Vec<Finding>,
     /// How the node gets a first backup, if it is waiting or idle.
     pub first_backup: Remedy,
+    /// What the first task without a backup saves: its paths, or its name.
+    pub awaited: Option<String>,
     /// The name in the node's `host`.
     pub host: Option<String>,
     /// A replica that is away, if the node lacks no other copies than those of such replicas.
@@ -150,6 +152,7 @@ impl NodeRecord {
             pending,
             notices,
             first_backup: self.first_backup(),
+            awaited: self.waiting_tasks().find_map(source_of),
             host: self.host.clone(),
             absent_holder: self.absent_holder(),
         }
@@ -164,8 +167,19 @@ impl NodeRecord {
     }
 
     fn first_backup(&self) -> Remedy {
-        let waiting = self.tasks.iter().filter(|it| it.record.good.is_none()).map(|it| &it.task);
-        waiting.chain(&self.declared).next().map_or(Remedy::Schedule, next_backup)
+        self.waiting_tasks().chain(&self.declared).next().map_or(Remedy::Schedule, next_backup)
+    }
+
+    fn waiting_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().filter(|it| it.record.good.is_none()).map(|it| &it.task)
+    }
+}
+
+/// Names what a task saves, unless that is what others write. A command can be long or private.
+fn source_of(task: &Task) -> Option<String> {
+    match task.strategy.command {
+        Some(_) => Some(format!("the task {}", task.name)),
+        None => (!task.is_of_streams()).then(|| task.strategy.subject()),
     }
 }
 
