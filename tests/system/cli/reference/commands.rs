@@ -21,6 +21,8 @@ host's `/`. With several mounts, or such a name, add `--at`.
 ";
 /// Their descriptions are taken from `keepfs backup`, which has all of them.
 const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--json"];
+/// The commands that `keepfs --help` shows only among its examples.
+const UNLISTED: [&str; 2] = ["up", "install"];
 /// These subcommands inherit the option, so their help lists it.
 const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `store`, `forget`, \
     `delete`, `pause`, `resume`, `rebuild-catalog` and `key`.";
@@ -227,9 +229,21 @@ fn shared_options(commands: &[Command]) -> String {
     [SHARED_INTRODUCTION, &String::from_iter(items), "\n", &paragraph(&note)].concat()
 }
 
+/// Returns the entry that the list of commands would have for `name`.
+fn unlisted_entry(name: &str) -> Entry {
+    let help = output_of(&["keepfs", name, "--help"]);
+    let summary = help.split("\n\n").next().expect("a help has a first paragraph");
+
+    Entry {
+        term: name.into(),
+        description: summary.replace('\n', " ").trim_end_matches('.').into(),
+    }
+}
+
 #[test]
 fn the_page_is_current() {
-    let groups = Help::of(&["keepfs"]).groups;
+    let mut groups = Help::of(&["keepfs"]).groups;
+    groups[0].commands.extend(UNLISTED.map(unlisted_entry));
     let all = Vec::from_iter(groups.iter().flat_map(|group| commands(&["keepfs"], group)));
 
     let page = [INTRODUCTION, &shared_options(&all), EXIT_CODES, "\n", &sections(&all)].concat();
