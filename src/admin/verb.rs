@@ -36,6 +36,7 @@ verbs! {
     BackupFind = "backup.find",
     BackupForget = "backup.forget",
     BackupHold = "backup.hold",
+    BackupHost = "backup.host",
     BackupList = "backup.list",
     BackupLogin = "backup.login",
     BackupMatrix = "backup.matrix",

@@ -4,6 +4,7 @@
 //! tree do not pass through them; the state machine checks those.
 
 use super::catalog::{SNAPSHOTS, text_files};
+use super::ingest::writer::Writer;
 use super::model::manifest::Manifest;
 use super::run::requests::forwarded::{CANCEL, DRILL, PRUNE, RUN};
 use super::strategy::parse_tasks;
@@ -215,8 +216,7 @@ fn needs_no_root(
             // A dump is usually created with mode 644, and root there can become any user.
             let is_own = |it: ObserverId<'_>| {
                 tree.manages_node(it, node)
-                    || !tree.is_replica_name(it.name)
-                        && latest_writer(tree, node).as_deref() == Some(it.name)
+                    || latest_writer(tree, node) == Some(Writer::name_of(tree, it))
             };
             runs_node
                 || observer.is_none_or(is_own)

@@ -67,7 +67,7 @@ pub use crate::cluster::{
     Answer, Cluster, Done, Event, Failure, MemberStatus, SessionCallback, Status,
 };
 pub use crate::peers::identity::token::PREFIX as TOKEN_PREFIX;
-pub(crate) use crate::tree::{Binding, Ino, NOBODY, Scope, Subtrees, check_name};
+pub(crate) use crate::tree::{Binding, ENROLL_AGAIN, Ino, NOBODY, Scope, Subtrees, check_name};
 pub use crate::tree::{CLAIMED, Member, Program, ReplicaId, TOKEN_LIFE_MAX, TokenTerms, TokenView};
 pub use api::clients::NodeClient;
 pub use client_state::DetachedClient;

@@ -86,7 +86,7 @@ pub(crate) use access::ObserverId;
 pub(crate) use access::backup_nodes::{RUNS_CLIENT, TRUST_XATTR, TrustedHosts, is_tree_node_name};
 pub(crate) use access::fence::FENCE_COUNT_XATTR;
 pub use access::fence::FENCE_XATTR;
-pub(crate) use access::own_strategy::{Binding, OBSERVER_BACKUPS_LEVEL, UNREVIEWED};
+pub(crate) use access::own_strategy::{Binding, ENROLL_AGAIN, OBSERVER_BACKUPS_LEVEL, UNREVIEWED};
 pub(crate) use access::permission::Permission;
 pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::{AdminError, AdminRequest, BodyWriter, Caller, to_json};
 use crate::backup::catalog::{Catalog, TreeCatalog};
+use crate::backup::model::identity::IdentifiedHost;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::Attribution;
 use crate::backup::repository::key_conflict;
@@ -306,6 +307,15 @@ pub fn hold(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let target = request.in_callers_zone(Target::whole(&host, selector))?;
     let what = format!("{action}{}", target.snapshot.unwrap_or_default());
     to_json(request.backup.hold(&host, &what)?)
+}
+
+/// Returns the host that runs a node, if there is one.
+pub fn host(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let backup_dir = BackupDir::new(request.cluster());
+    let node = NodeFilter::registered(request)?.and_then(|name| backup_dir.node(&name));
+    let name = node.and_then(|node| backup_dir.host(&node));
+
+    to_json(name.and_then(|name| IdentifiedHost::named(&backup_dir.0.tree(), &name)))
 }
 
 /// Pauses or resumes a node, and returns whether that changed its state.

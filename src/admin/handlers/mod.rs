@@ -109,6 +109,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupDrill => backup::drill(request),
         Verb::BackupForget => snapshots::forget(request),
         Verb::BackupHold => backup::hold(request),
+        Verb::BackupHost => backup::host(request),
         Verb::BackupList => backup::list(request),
         Verb::BackupLogin => keys::login(request),
         Verb::BackupMatrix => backup::matrix(request),
@@ -175,7 +176,11 @@ fn authorize(
     match verb {
         Verb::BackupQuorum => Ok(()),
         Verb::BackupMatrix => decide(Action::Inspect),
-        Verb::BackupCheck | Verb::BackupList | Verb::BackupPreview | Verb::BackupStatus => {
+        Verb::BackupCheck
+        | Verb::BackupHost
+        | Verb::BackupList
+        | Verb::BackupPreview
+        | Verb::BackupStatus => {
             let host = backup::NodeFilter::of(request)?;
             decide(host.as_deref().map_or(Action::Inspect, Action::InspectNode))
         }

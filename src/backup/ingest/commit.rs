@@ -56,6 +56,7 @@ pub struct SnapshotCommit {
     node: String,
     started: Timestamp,
     pub repository: Arc<Repository>,
+    pub attribution: Attribution,
     began: Instant,
     placement: Placement,
     replication: Replication,
@@ -117,6 +118,7 @@ impl Committer {
             node: node.to_owned(),
             started,
             repository,
+            attribution: Attribution { attributed: true, ..Attribution::default() },
             began,
             placement,
             replication,
@@ -207,7 +209,7 @@ impl SnapshotCommit {
             .or_else(|error| repository.store.forget_pending(id).and(Err(error)))?;
         manifest.want(placement.wanted);
         Point::SnapshotCopied.reach();
-        record(&*catalog, &repository, &manifest, delivery)?;
+        record(&*catalog, &repository, &manifest, self.attribution, delivery)?;
         Point::SnapshotRecorded.reach();
 
         Recorded::store_on_holders(&*catalog, &peers, &repository, &manifest, self.straggler)?;
@@ -338,11 +340,12 @@ fn record(
     catalog: &dyn Catalog,
     repository: &Repository,
     manifest: &Manifest,
+    attribution: Attribution,
     delivery: Option<DeliveryFacts>,
 ) -> Result<(), Error> {
     let node = &manifest.host;
     let size = becomes_latest(catalog, manifest)?.then_some(manifest.bytes);
-    let json = Attribution { attributed: true }.to_json(manifest, delivery);
+    let json = attribution.to_json(manifest, delivery);
     let snapshot = NewSnapshot { name: manifest.name(), size, manifest: json };
     match catalog.record(node, snapshot) {
         Ok(()) => Ok(()),

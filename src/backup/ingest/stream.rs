@@ -184,7 +184,8 @@ impl Stream {
         store_errors: StoreErrorChannel,
     ) -> Result<Committed, Error> {
         let Stream { started, form, .. } = *self;
-        let commit = self.ingest.committer.begin_with_channel(&self.host, started, store_errors)?;
+        let mut commit =
+            self.ingest.committer.begin_with_channel(&self.host, started, store_errors)?;
         let label = Label { host: self.host.clone(), started, form };
         let (repository, observer) = (&commit.repository, commit.observer());
         let archive = || self.ingest.engine.archive(repository, Box::new(input), &label, observer);
@@ -198,6 +199,10 @@ impl Stream {
         let digest = hash.finish().inspect_err(|error| commit.roll_back(error))?;
         let is_outsider = self.writer.is_outsider(&*self.ingest.catalog, &self.host)?;
         let repository = Arc::clone(repository);
+        commit.attribution.certificate = self.writer.certificate;
+        commit.attribution.shares_name =
+            self.writer.shares_name(&*self.ingest.catalog, &self.host)?;
+
         let manifest = commit.finish(&archived, digest, None, |draft| {
             let unpacked = archived.unpacked.clone().unwrap_or_default();
             draft.writer.clone_from(&self.writer.name);

@@ -2,7 +2,7 @@
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::writer::Attribution;
+use crate::backup::model::writer::{Attribution, name_with_certificate};
 use crate::error::Error;
 use crate::tree::{ObserverId, Tree};
 
@@ -12,6 +12,10 @@ pub struct Writer {
     /// The manifest's `writer`.
     pub name: String,
     pub standing: Standing,
+    /// The number of an observer's certificate.
+    pub certificate: Option<u64>,
+    /// The numbers of the other certificates that have a session under the same name.
+    pub namesakes: Vec<u64>,
 }
 
 /// A writer's relation to a node.
@@ -26,7 +30,25 @@ pub enum Standing {
 
 impl Writer {
     pub fn entitled(name: &str) -> Writer {
-        Writer { name: name.to_owned(), standing: Standing::Entitled }
+        Writer {
+            name: name.to_owned(),
+            standing: Standing::Entitled,
+            certificate: None,
+            namesakes: Vec::new(),
+        }
+    }
+
+    pub fn of_observer(tree: &Tree, observer: ObserverId<'_>, standing: Standing) -> Writer {
+        let sessions = tree.sessions();
+        let running = sessions.iter().filter_map(|it| tree.observer_of(it.session));
+        let namesakes = running.filter(|it| it.name == observer.name && it.key != observer.key);
+
+        Writer {
+            name: Writer::name_of(tree, observer),
+            standing,
+            certificate: Some(observer.key),
+            namesakes: namesakes.map(|it| it.key).collect(),
+        }
     }
 
     /// Returns the name under which an observer's streams are recorded. It includes the number of
@@ -34,7 +56,7 @@ impl Writer {
     pub fn name_of(tree: &Tree, observer: ObserverId<'_>) -> String {
         match tree.has_own_name(observer) {
             true => observer.name.to_owned(),
-            false => format!("{}#{:016x}", observer.name, observer.key),
+            false => name_with_certificate(observer.name, observer.key),
         }
     }
 
@@ -51,6 +73,36 @@ impl Writer {
             is_in_use = true;
         }
         Ok(is_in_use)
+    }
+
+    /// Returns whether another host writes the streams of `node` under this writer's name.
+    ///
+    /// A new certificate alone does not show that, because a reinstalled host gets one. The earlier
+    /// certificate must still be in use. Once that was so, the two stay apart.
+    pub fn shares_name(&self, catalog: &dyn Catalog, node: &str) -> Result<bool, Error> {
+        if self.certificate.is_none() {
+            return Ok(false);
+        }
+
+        let mut other = None;
+        for (name, manifest) in newest_first(catalog, node)? {
+            if !manifest.is_written_stream() || manifest.writer != self.name {
+                continue;
+            }
+            // A prune may have removed it meanwhile.
+            let Ok(json) = catalog.manifest(node, &name) else { continue };
+
+            let earlier = Attribution::of(&json);
+            if earlier.certificate == self.certificate && (earlier.shares_name || other.is_none()) {
+                return Ok(earlier.shares_name);
+            }
+            if !earlier.shares_name {
+                other.get_or_insert(earlier);
+            }
+        }
+
+        let certificate = other.and_then(|it| it.certificate);
+        Ok(certificate.is_some_and(|number| self.namesakes.contains(&number)))
     }
 
     /// Returns whether this writer may have written `last`, the node's newest own stream.

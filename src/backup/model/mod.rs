@@ -4,6 +4,7 @@ pub mod credentials;
 pub(crate) mod delivery;
 pub mod entry;
 pub(crate) mod extra_fields;
+pub(crate) mod identity;
 pub mod manifest;
 pub(crate) mod night;
 pub(crate) mod origin;

@@ -48,6 +48,9 @@ pub(crate) struct Scope {
     /// Releases up to 0.1.7 do not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placeholders: Vec<PathBuf>,
+    /// The full name of the machine. Releases up to 0.1.8 do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
 }
 
 impl Scope {

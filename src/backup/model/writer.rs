@@ -18,6 +18,13 @@ pub(crate) struct Attribution {
     /// that received it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub attributed: bool,
+    /// The number of the writer's certificate, if that is an observer. Releases up to 0.1.8 do not
+    /// record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<u64>,
+    /// Whether another host writes the node's streams under the same name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_name: bool,
 }
 
 impl Attribution {
@@ -38,6 +45,11 @@ impl Attribution {
         }
         to_json(&Stored { manifest, attribution: self, delivery })
     }
+}
+
+/// Returns the name of a writer whose plain `name` stands for another host.
+pub(crate) fn name_with_certificate(name: &str, certificate: u64) -> String {
+    format!("{name}#{certificate:016x}")
 }
 
 /// Returns whether `series` is that of an outsider.

@@ -99,7 +99,7 @@ impl Server {
             true => Standing::Entitled,
             false => Standing::Other { node_has_tasks },
         };
-        Writer { name: Writer::name_of(&tree, observer), standing }
+        Writer::of_observer(&tree, observer, standing)
     }
 
     fn has_written(&self, snapshot: &Snapshot) -> bool {

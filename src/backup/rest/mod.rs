@@ -86,8 +86,7 @@ impl RestListener {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let local = self.port.socket().local_addr().expect("a listening socket has an address");
         if local.ip().is_unspecified() {
-            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-            format!("{scheme}://{}:{}", host.trim(), local.port())
+            format!("{scheme}://{}:{}", crate::util::host_names::own_name(), local.port())
         } else {
             format!("{scheme}://{local}")
         }

@@ -140,7 +140,15 @@ mod tests {
             ..Scope::default()
         };
         let host = SourceHost::Named("a".into());
-        SavedFiles { snapshot: String::new(), host, paths: named, scope: Some(scope), flaw: None }
+        SavedFiles {
+            snapshot: String::new(),
+            host,
+            certificate: None,
+            identified: None,
+            paths: named,
+            scope: Some(scope),
+            flaw: None,
+        }
     }
 
     /// B43

@@ -36,7 +36,7 @@ pub fn prepare(directory: &Path) -> Result<(OwnedFd, Option<Entry>), Error> {
     }
     let check_empty = || {
         let is_empty = is_empty(&opened).map_err(Error::file("list", directory))?;
-        is_empty.then_some(()).ok_or_else(|| in_use(directory))
+        is_empty.then_some(()).ok_or_else(|| in_use(directory, "NODE:PATH"))
     };
     check_empty()?;
     make_private(&opened).map_err(Error::file("enter", directory))?;
@@ -45,10 +45,11 @@ pub fn prepare(directory: &Path) -> Result<(OwnedFd, Option<Entry>), Error> {
     Ok((opened, existed.then_some(before)))
 }
 
-/// Fails unless `path` is absent or an empty directory. Changes nothing.
-pub(crate) fn check_unused(path: &Path) -> Result<(), Error> {
+/// Fails unless `path` is absent or an empty directory. Changes nothing. The error suggests
+/// a command for `target`, which is a word for the shell.
+pub(crate) fn check_unused(path: &Path, target: &str) -> Result<(), Error> {
     let is_empty = || open_directory(path).and_then(|it| is_empty(&it)).unwrap_or(false);
-    if path.symlink_metadata().is_err() || is_empty() { Ok(()) } else { Err(in_use(path)) }
+    if path.symlink_metadata().is_err() || is_empty() { Ok(()) } else { Err(in_use(path, target)) }
 }
 
 /// Fails if `path` is, or is in, what belongs to a keepfs daemon.
@@ -63,12 +64,13 @@ pub(super) fn of_daemon(directory: &Path) -> Error {
     ))
 }
 
-fn in_use(path: &Path) -> Error {
+fn in_use(path: &Path, target: &str) -> Error {
     let state = if path.is_dir() { "is not empty" } else { "exists" };
     Error::Backup(format!(
         "{} {state}, and nothing is overwritten: restore into a new directory, or preview \
-         `keepfs backup restore --in-place --dry-run`",
-        path.display()
+         `keepfs backup restore {target} {} --in-place --dry-run`",
+        path.display(),
+        crate::util::escape::argument(path)
     ))
 }
 

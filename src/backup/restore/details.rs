@@ -8,10 +8,12 @@ use crate::backup::catalog::Catalog;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::{Entry, StoredEntry};
+use crate::backup::model::identity::IdentifiedHost;
 use crate::backup::model::origin::{Origin, Scope};
 use crate::backup::model::writer::Attribution;
 use crate::backup::strategy::RESTIC;
 use crate::error::Error;
+use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -42,6 +44,12 @@ pub(crate) struct Details {
 pub(crate) struct SavedFiles {
     pub snapshot: String,
     pub host: SourceHost,
+    /// The number of the certificate that the snapshot records.
+    #[serde(skip)]
+    pub certificate: Option<u64>,
+    /// Which host of that name it is. A daemon up to 0.1.8 does not tell.
+    #[serde(default)]
+    pub identified: Option<IdentifiedHost>,
     /// The saved paths, which may have wildcards.
     pub paths: Vec<PathBuf>,
     pub scope: Option<Scope>,
@@ -71,9 +79,7 @@ impl Details {
     ) -> Result<Details, Error> {
         let is_dump = |it: &&Source| target.file_path().is_none() && it.manifest.is_one_file();
         let trees: Vec<&Source> = sources.iter().copied().filter(|it| !is_dump(it)).collect();
-        let sources = trees.iter().map(|source| {
-            SavedFiles::new(source, &catalog.manifest(&target.node, &source.name)?, reader)
-        });
+        let sources = trees.iter().map(|it| SavedFiles::new(&target.node, it, catalog, reader));
         let sources = sources.collect::<Result<_, _>>()?;
 
         let mut parents = Vec::new();
@@ -102,6 +108,15 @@ impl Details {
         opened.send(Depth::Names(usize::MAX), to)
     }
 
+    /// Looks up which host each source's name stands for.
+    pub fn identify_hosts(&mut self, tree: &Tree) {
+        for source in &mut self.sources {
+            if let SourceHost::Named(name) = &source.host {
+                source.identified = IdentifiedHost::of_writer(tree, name, source.certificate);
+            }
+        }
+    }
+
     /// Reads the directories above the target from the start of the body.
     pub fn receive_parents(&self, from: &mut dyn Read) -> Result<Vec<Entry>, Error> {
         (0..self.parent_count).map(|_| super::restorer::first_entry(from)).collect()
@@ -109,24 +124,39 @@ impl Details {
 }
 
 impl SavedFiles {
-    fn new(source: &Source, json: &[u8], reader: &dyn SnapshotReader) -> Result<SavedFiles, Error> {
+    fn new(
+        node: &str,
+        source: &Source,
+        catalog: &dyn Catalog,
+        reader: &dyn SnapshotReader,
+    ) -> Result<SavedFiles, Error> {
         let Source { name, manifest, .. } = source;
+        let attribution = Attribution::of(&catalog.manifest(node, name)?);
         let Origin { hostname, scope } = reader.origin(manifest.snapshot)?;
         let is_of_restic = manifest.run.as_ref().is_some_and(|run| run.strategy == RESTIC);
 
         let host = if is_of_restic {
             SourceHost::Hostname(hostname)
-        } else if Attribution::of(json).attributed {
+        } else if attribution.attributed {
             SourceHost::Named(manifest.writer.clone())
         } else {
             SourceHost::Unrecorded { writer: manifest.writer.clone() }
         };
+
         let paths = match &manifest.run {
             Some(run) => run.paths.iter().map(PathBuf::from).collect(),
             None => vec![Path::new("/").to_owned()],
         };
         let flaw = manifest.complaint().filter(|_| !manifest.is_whole());
-        Ok(SavedFiles { snapshot: name.clone(), host, paths, scope, flaw })
+        Ok(SavedFiles {
+            snapshot: name.clone(),
+            host,
+            certificate: attribution.certificate,
+            identified: None,
+            paths,
+            scope,
+            flaw,
+        })
     }
 }
 

@@ -100,7 +100,9 @@ impl PathBackup {
         let last_of_paths = newest_baseline(&*self.catalog, node, has_paths)?;
         let last_of_task = newest_baseline(&*self.catalog, node, |it| it.is_made_by(task))?;
         let plan = base.choose(strategy.kind, started);
-        let recording = self.committer.begin(node, started)?;
+        let mut recording = self.committer.begin(node, started)?;
+        let binding = tally.cluster().and_then(|cluster| cluster.tree().binding(host));
+        recording.attribution.certificate = binding.map(|binding| binding.key);
         progress.set_activity(format!("reading ({})", plan.reason));
         // If the parent snapshot is unavailable, every file is read.
         let is_available = |parent: &FileId| {

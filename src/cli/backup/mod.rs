@@ -17,6 +17,7 @@ mod restore;
 mod schedule;
 mod store;
 mod store_script;
+mod this_host;
 mod times;
 
 pub(super) use restore::progress_bar;
@@ -117,6 +118,9 @@ enum BackupCommand {
         /// One of the node's strategies; otherwise `full`, `increment` or `auto` to run all of them
         /// in that mode; or `cancel` to stop the current run. By default, all of them run.
         what: Option<String>,
+        /// Run them although the node belongs to another host that has the name of this one.
+        #[arg(long)]
+        allow_other_host: bool,
     },
     /// Stop starting a node's scheduled backups, prunes and restore tests.
     ///
@@ -283,7 +287,10 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Restore(what) => restore::run(&daemon, what, args.json)?,
         BackupCommand::Schedule(what) => schedule::run(&daemon, &args.site, what, args.json)?,
         BackupCommand::Store(_) => unreachable!("it needs no daemon"),
-        BackupCommand::Run { node, what } => {
+        BackupCommand::Run { node, what, allow_other_host } => {
+            if !allow_other_host {
+                this_host::check_runs_here(&daemon, node)?;
+            }
             run_job(&daemon, Verb::BackupRun, node, what.as_deref(), args.json)?
         }
         BackupCommand::Prune { node, dry_run } => {

@@ -7,7 +7,7 @@ use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::cluster::Status;
 use crate::error::Error;
-use crate::node::Binding;
+use crate::node::{Binding, ENROLL_AGAIN};
 use crate::util::escape;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -51,6 +51,10 @@ enum ScheduleError {
     NoMount,
     #[error("this observer has not offered backups yet; it does so when mounted with --backups")]
     NoAgent,
+    #[error("another host runs backups as {name}: {}", Binding::remedy(name))]
+    NameTaken { name: String },
+    #[error("{0} is also the name of a replica: {ENROLL_AGAIN}")]
+    NameOfReplica(String),
     #[error("a strategy cannot hold {0:?}, which has control characters or is not UTF-8")]
     NotText(OsString),
     #[error("{0}")]
@@ -114,22 +118,33 @@ struct Host {
 
 impl Host {
     fn find(daemon: &Daemon, site: &TargetArgs) -> Result<Host, Error> {
-        if let Daemon::Local(_) = daemon {
+        let Daemon::Remote(_, certificate) = daemon else {
             let name = daemon.request::<Status>(Verb::Status, Value::Null)?.name;
             let mount = at::mount_of(daemon)?;
             return Ok(Host { name, backup: mount.ok_or(ScheduleError::NoMount)?.join("backup") });
-        }
+        };
 
         let mount = site.tree_unless_at().mount()?;
-        let host = Host { name: find_mount::status(&mount)?.name, backup: mount.join("backup") };
-        let strategies = host.backup.join("strategy");
+        let Status { name, members, .. } = find_mount::status(&mount)?;
+        let backup = mount.join("backup");
+        let strategies = backup.join("strategy");
         if at::is_missing(&strategies) {
             return Err(ScheduleError::NoMount.into());
         }
-        if at::is_missing(&strategies.join(Binding::file_name(&host.name))) {
+
+        if members.iter().any(|member| member.name.eq_ignore_ascii_case(&name)) {
+            return Err(ScheduleError::NameOfReplica(name).into());
+        }
+        let binding = strategies.join(Binding::file_name(&name));
+        if at::is_missing(&binding) {
             return Err(ScheduleError::NoAgent.into());
         }
-        Ok(host)
+        let bound = fs::read(binding).ok().and_then(|text| Binding::parse(&text));
+        if bound.is_some_and(|bound| bound.key != certificate.number()) {
+            return Err(ScheduleError::NameTaken { name }.into());
+        }
+
+        Ok(Host { name, backup })
     }
 }
 

@@ -276,7 +276,7 @@ mod tests {
                 Kind::OwnMountLost => Some(Kind::MountLost),
                 Kind::NotServing | Kind::Offline | Kind::ClosedListener | Kind::Upgrade => None,
                 Kind::LimitReached | Kind::LockHolder | Kind::SubtreeReplaced => None,
-                Kind::UnsavedFile | Kind::UnsafeLock => None,
+                Kind::UnsavedFile | Kind::UnsafeLock | Kind::BackupsRefused => None,
                 kind => Some(kind),
             };
             let found = Vec::from_iter(answer.problems.iter().map(|it| (it.kind, &it.message)));

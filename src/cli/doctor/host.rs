@@ -172,7 +172,7 @@ fn to_finding(at: &Path, Problem { kind, severity, message, remedy, .. }: Proble
         Kind::LockHolder | Kind::UnsafeLock => "lock holder",
         Kind::UnsavedFile => "file",
         Kind::Job => "job",
-        Kind::Backup | Kind::BackupLost | Kind::Recovery => "backup",
+        Kind::Backup | Kind::BackupsRefused | Kind::BackupLost | Kind::Recovery => "backup",
     };
 
     let state = if kind.fails_doctor() { Severity::Wrong } else { Severity::Warning };

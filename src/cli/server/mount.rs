@@ -361,7 +361,7 @@ fn serve(
     let health = HealthMonitor::of_observer(registration, mounted.mountpoint().to_owned(), ports)?;
     observer.set_health_source(health.source());
     // Hooks may use the mount, so the agent starts after it and stops before it.
-    let agent = agent.map(Agent::start).transpose()?;
+    let agent = agent.map(|config| Agent::start(config, health.agent_refusal())).transpose()?;
     if is_reload_due {
         settings.reload(&mut apply_settings);
     }

@@ -30,6 +30,9 @@ pub(crate) struct HostFacts {
     pub open_drafts: Vec<OpenDraft>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_listener: Option<ClosedListener>,
+    /// Why the replicas refuse to run the backups that this observer offers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_backups: Option<String>,
     /// Whether one of the cluster's `lost_mounts` is this daemon's.
     #[serde(skip)]
     pub is_own_mount_lost: bool,

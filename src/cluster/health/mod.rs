@@ -35,6 +35,9 @@ use std::sync::Arc;
 const FREE_PERCENT_MIN: u64 = 10;
 const AMPLE_BYTES: u64 = 20 << 30;
 
+/// Why the replicas refuse to run an observer's backups, as its agent has last heard.
+pub(crate) type AgentRefusal = Arc<parking_lot::Mutex<Option<String>>>;
+
 /// The provider of a host's [`Health`].
 pub(crate) trait HealthSource: Send + Sync {
     /// Returns the latest findings, without waiting for a disk, a mount or the network.

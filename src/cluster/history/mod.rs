@@ -127,7 +127,8 @@ impl FullStatus {
 
     /// Returns the stall of this host's own disk.
     pub fn local_stall(&self) -> Option<&DiskStall> {
-        self.health.stalled_disks.iter().find(|stall| stall.member == self.status.name)
+        let mut stalls = self.health.stalled_disks.iter();
+        stalls.find(|stall| stall.member == self.status.name && !self.status.is_of_observer())
     }
 }
 

@@ -25,6 +25,7 @@ disk_stalled     doctor,margin        stalled_disks [{"member":"b","data":"/d","
 lagging          margin members/0/behind 20000
 lagging          margin stuck_replicas ["b"]
 lagging          margin slow_replicas ["b"]
+backups_refused  - refused_backups "taken\n"
 clone            - clones [{"machine":"x\n","original":"b","is_replica":true}]
 clock            - members/0/clock_off_secs -2.5
 disk_filling     - disks [{"member":"b","free_bytes":1,"size_bytes":99,"filling":true}]

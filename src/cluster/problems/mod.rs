@@ -94,6 +94,8 @@ pub(crate) enum Kind {
     UnsavedFile,
     Job,
     Backup,
+    /// This observer offers to run backups, and may not.
+    BackupsRefused,
     /// The cluster is a copy, or its recovery is unfinished.
     Recovery,
     Upgrade,
@@ -409,6 +411,12 @@ fn add_hosts(found: &mut Vec<Problem>, full: &FullStatus) {
 
     for clone in &full.health.clones {
         found.push(Kind::Clone.problem(clone, clone.remedy()));
+    }
+
+    if let Some(why) = &full.host.refused_backups {
+        let message = format!("this host is not backed up: {why}");
+        let remedy = "if it needs no backups, mount it without --backups";
+        found.push(Kind::BackupsRefused.problem(message, remedy));
     }
 
     if let Some(path) = &full.host.newer_binary {

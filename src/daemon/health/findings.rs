@@ -6,8 +6,8 @@ use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
-    BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health, HealthSource,
-    HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
+    AgentRefusal, BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health,
+    HealthSource, HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
@@ -59,6 +59,7 @@ pub(super) type Listener = Arc<Mutex<ListenerState>>;
 pub(super) struct Findings {
     pub cluster: Arc<dyn Cluster>,
     pub wrong_key_file: Mutex<Option<WrongKeyFile>>,
+    pub agent_refusal: AgentRefusal,
     old_ensemble: Mutex<Option<OldEnsemble>>,
     name: String,
     /// How long a lock survives without a quorum: a lease, less a keep-alive and an election.
@@ -86,6 +87,7 @@ impl Findings {
             lock_survival: Duration::from_millis(status.session_timeout_ms / 2),
             cluster,
             wrong_key_file: Mutex::default(),
+            agent_refusal: AgentRefusal::default(),
             old_ensemble: Mutex::default(),
             mount,
             mount_table: Mutex::new(MountTable::open()),
@@ -188,7 +190,8 @@ impl HealthSource for Findings {
         };
 
         let is_own_mount_lost = self.lost_mount().is_some();
-        HostFacts { closed_listener, is_own_mount_lost, ..HostFacts::default() }
+        let refused_backups = self.agent_refusal.lock().clone();
+        HostFacts { closed_listener, refused_backups, is_own_mount_lost, ..HostFacts::default() }
     }
 
     fn health(&self) -> Health {

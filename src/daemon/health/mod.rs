@@ -15,7 +15,9 @@ mod tree_scan;
 pub(crate) use registration::Registration;
 
 use crate::cluster::Cluster;
-use crate::cluster::health::{HealthSource, ListenerOffer, SharedSettings, WrongKeyFile};
+use crate::cluster::health::{
+    AgentRefusal, HealthSource, ListenerOffer, SharedSettings, WrongKeyFile,
+};
 use crate::error::Error;
 use crate::node::Node;
 use crate::util::threads::{Shutdown, ThreadGroup};
@@ -93,6 +95,10 @@ impl HealthMonitor {
 
     pub fn set_wrong_key_file(&self, problem: Option<WrongKeyFile>) {
         *self.findings.wrong_key_file.lock() = problem;
+    }
+
+    pub fn agent_refusal(&self) -> AgentRefusal {
+        self.findings.agent_refusal.clone()
     }
 
     pub fn source(&self) -> Weak<dyn HealthSource> {

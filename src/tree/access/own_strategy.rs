@@ -16,6 +16,8 @@ use crate::tree::{Ino, Level, Op, Refusal, SessionId, Tree, Write};
 pub(crate) const OBSERVER_BACKUPS_LEVEL: Level = 3;
 /// The file in a node's directory that marks its strategy as edited by an observer.
 pub(crate) const UNREVIEWED: &str = ".unreviewed";
+/// How an observer gets another name.
+pub(crate) const ENROLL_AGAIN: &str = "enroll this host with another --name and a fresh token";
 pub(super) const STRATEGY: &[u8] = b"strategy";
 
 /// The observer that runs backups under a name.
@@ -37,7 +39,16 @@ impl Binding {
         format!("{:016x} {}\n", self.key, self.uid)
     }
 
-    fn parse(text: &[u8]) -> Option<Binding> {
+    /// Returns the advice for a host whose `name` is bound to another certificate.
+    pub fn remedy(name: &str) -> String {
+        let file = Binding::file_name(name);
+        format!(
+            "{ENROLL_AGAIN}; if this host replaces the other, remove /backup/strategy/{file} on a \
+             replica"
+        )
+    }
+
+    pub fn parse(text: &[u8]) -> Option<Binding> {
         let (key, uid) = str::from_utf8(text).ok()?.trim_end().split_once(' ')?;
         Some(Binding { key: u64::from_str_radix(key, 16).ok()?, uid: uid.parse().ok()? })
     }

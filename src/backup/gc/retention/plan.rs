@@ -5,7 +5,7 @@ use crate::backup::catalog::{Catalog, deliveries};
 use crate::backup::model::delivery::{Delivery, evidence_of_failures, evidence_of_recoveries};
 use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::rank::Group;
-use crate::backup::model::writer::is_outsider_series;
+use crate::backup::model::writer::{Attribution, is_outsider_series, name_with_certificate};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{Keep, RESTIC, STREAM};
 use crate::error::Error;
@@ -62,8 +62,7 @@ pub fn candidates(
         };
         let recorded = catalog.recorded(node, &name)?;
         let finished = manifest.finished.parse().ok().filter(|_| manifest.rebuilt);
-        let mut group = manifest.group();
-        group.writer.take_if(|writer| manifest.is_stream() && trusted.contains(writer));
+        let group = group_of(&manifest, Attribution::of(&json), trusted);
         found.push(Candidate {
             at: finished.map_or(recorded, |made| recorded.min(made)),
             name,
@@ -84,6 +83,19 @@ pub fn candidates(
 
     found.reverse();
     Ok(found)
+}
+
+fn group_of(manifest: &Manifest, attribution: Attribution, trusted: &TrustedHosts) -> Group {
+    let mut group = manifest.group();
+    let is_trusted = |writer: &mut String| manifest.is_stream() && trusted.contains(writer);
+    if group.writer.take_if(is_trusted).is_some() {
+        return group;
+    }
+
+    if let Some(number) = attribution.certificate.filter(|_| attribution.shares_name) {
+        group.writer = Some(name_with_certificate(&manifest.writer, number));
+    }
+    group
 }
 
 fn hold(candidates: &mut [Candidate], names: &[String], why: &'static str) {

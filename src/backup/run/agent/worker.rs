@@ -6,6 +6,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::after_hooks::{AfterHooks, DRAIN_TIMEOUT};
 use crate::backup::run::status::files::BackupDir;
 use crate::cluster::Cluster;
+use crate::cluster::health::AgentRefusal;
 use crate::cluster::mount_host::is_clone;
 use crate::error::Error;
 use crate::peers::identity::MountCertificate;
@@ -50,6 +51,7 @@ pub struct Agent {
 
 struct Worker {
     config: AgentConfig,
+    refusal: AgentRefusal,
     threads: Spawner,
     after_hooks: Arc<AfterHooks>,
     /// The connection that waits for the next step.
@@ -61,11 +63,12 @@ struct Worker {
 impl Agent {
     /// Starts the agent. Waits for a replica's first answer, from which on this host can edit its
     /// strategies.
-    pub fn start(config: AgentConfig) -> Result<Agent, Error> {
+    pub fn start(config: AgentConfig, refusal: AgentRefusal) -> Result<Agent, Error> {
         let threads = ThreadGroup::default();
         let worker = Arc::new(Worker {
             after_hooks: Arc::new(AfterHooks::within(&config.state)?),
             config,
+            refusal,
             threads: threads.spawner(),
             idle: Mutex::default(),
             steps: Mutex::default(),
@@ -162,11 +165,16 @@ impl Worker {
         let mut call = SERVICE.open(dial, &Hello::Ready { uid, zone: Zone::local() })?;
         *self.idle.lock() = call.socket();
 
-        let answer = call.receive()?;
+        let refusal = match call.receive()? {
+            Instruction::Refused(why) => Some(why),
+            _ => None,
+        };
+        self.refusal.lock().clone_from(&refusal);
         let _ = answered.try_send(());
-        match answer {
-            Instruction::Refused(why) => Err(io::Error::other(why)),
-            _ => call.send(&()).map(|()| call),
+
+        match refusal {
+            Some(why) => Err(io::Error::other(why)),
+            None => call.send(&()).map(|()| call),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The steps of a restore in place: its checks, the restore, and the search for leftovers.
 
-use super::{Args, host};
+use super::Args;
 use crate::admin::{Daemon, ReadHeader};
 use crate::backup::io::mount_points::{is_mount_point, is_mounted_with_data};
 use crate::backup::model::entry::is_name;
@@ -8,6 +8,7 @@ use crate::backup::model::origin::Scope;
 use crate::backup::restore::{
     Details, InPlace, Leftover, Restore, Restored, Sweep, SweepMode, check_unused,
 };
+use crate::cli::backup::this_host;
 use crate::cli::print_error;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::error::Error;
@@ -51,7 +52,7 @@ pub(super) fn run(
     args.create_directory(header, dest)?;
     let details = header.provenance.details.as_ref().filter(|_| args.in_place);
     let parents = details.map_or(Ok(Vec::new()), |details| details.receive_parents(body))?;
-    let daemons = if args.in_place { host::local_daemons(daemon) } else { Vec::new() };
+    let daemons = if args.in_place { this_host::local_daemons(daemon) } else { Vec::new() };
     let directories = Vec::from_iter(daemons.iter().map(|it| it.data.clone()));
     let mut spared = Vec::new();
     let settings = InPlace {
@@ -201,14 +202,14 @@ fn warn_of_journals(file: &Path) {
 }
 
 /// Returns the absolute path that the first entry gets.
-fn destination(args: &Args, header: &ReadHeader, dest: &Path) -> Result<PathBuf, Error> {
+pub(super) fn destination(args: &Args, header: &ReadHeader, dest: &Path) -> Result<PathBuf, Error> {
     let mut to = dest.to_owned();
     let is_directory = dest.is_dir() || args.needs_directory(header) && !args.dry_run;
     if args.dest.is_some() && !header.is_directory && is_directory && is_name(&header.name) {
         to.push(OsStr::from_bytes(&header.name));
     }
     if !args.in_place {
-        check_unused(&to)?;
+        check_unused(&to, &shell_words::quote(&args.target))?;
         // Such a restore follows the links in DEST.
         let in_real_parent = || Some(to.parent()?.canonicalize().ok()?.join(to.file_name()?));
         to = to.canonicalize().ok().or_else(in_real_parent).unwrap_or(to);
@@ -232,7 +233,7 @@ pub(super) fn is_same_place(one: &Path, other: &Path) -> bool {
 
 /// Fails if the files are another host's. A dry run only warns.
 fn check_host(daemon: &Daemon, args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Error> {
-    let Some(mismatch) = host::mismatch(daemon, header)? else { return Ok(()) };
+    let Some(mismatch) = this_host::mismatch(daemon, header)? else { return Ok(()) };
     let message = format!(
         "{mismatch}: run the command there, give another DEST, or add --allow-other-host to \
          restore into this host's own {}",

@@ -1,6 +1,5 @@
 //! `keepfs backup restore`: writes a snapshot that the daemon streams to disk or standard output.
 
-mod host;
 mod in_place;
 mod summary;
 
@@ -260,7 +259,10 @@ fn write_to_disk<'a>(
         false => {
             in_place::check_volumes_at(args, header, dest)?;
             args.create_directory(header, dest)?;
-            (restore.fresh(body, dest)?, Vec::new())
+
+            // This refusal names the target, which the restore itself does not know.
+            let refusal = in_place::destination(args, header, dest).err();
+            (restore.fresh(body, dest).map_err(|error| refusal.unwrap_or(error))?, Vec::new())
         }
     };
 

@@ -126,6 +126,7 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
         Kind::Clock => "clock",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "limit",
         Kind::Backup | Kind::BackupLost | Kind::KeyExposed | Kind::Recovery => "backup",
+        Kind::BackupsRefused => "backup",
         Kind::Upgrade => "upgrade",
         Kind::Following => "following",
     };

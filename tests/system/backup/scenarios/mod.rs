@@ -399,3 +399,25 @@ fn patterns_for_restic_mean_what_they_do_there() {
 fn a_new_machine_id_alone_makes_no_clone() {
     run("observer", "machine_ids");
 }
+
+#[test]
+fn a_host_is_not_taken_for_another_of_its_name() {
+    if has_programs(&["restic"]) {
+        run("observer", "namesakes");
+    }
+}
+
+#[test]
+fn streams_of_two_hosts_with_one_name_displace_nothing() {
+    run("observer", "namesake_streams");
+}
+
+#[test]
+fn commands_get_the_variables_of_cron() {
+    run("observer", "cron_variables");
+}
+
+#[test]
+fn reports_and_hints_name_their_own_task() {
+    run("observer", "own_tasks");
+}

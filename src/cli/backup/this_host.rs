@@ -1,0 +1,238 @@
+//! Tells this host from others, also from those that have its name.
+
+use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
+use crate::backup::model::identity::{IdentifiedHost, Identity};
+use crate::backup::restore::{SavedFiles, SourceHost};
+use crate::cluster::Status;
+use crate::error::Error;
+use crate::util::host_names;
+use serde_json::{Value, json};
+
+/// Returns the status of each replica and mount on this host that answers.
+pub(super) fn local_daemons(selected: &Daemon) -> Vec<Status> {
+    let sockets =
+        Daemon::all().into_iter().chain(selected.is_listening().then(|| selected.clone()));
+    let replicas = sockets.filter_map(|it| it.request(Verb::Status, Value::Null).ok());
+    let mounts = find_mount::all().into_iter().filter_map(|it| find_mount::status(&it).ok());
+    replicas.chain(mounts).collect()
+}
+
+/// Fails if `node` has this host's name in its `host`, but runs on another host.
+pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> {
+    let Daemon::Remote(_, certificate) = daemon else { return Ok(()) };
+    let Some(host) = node_host(daemon, node) else { return Ok(()) };
+    let IdentifiedHost { name, .. } = &host;
+
+    if *name != certificate.subject().name || presence(daemon, &host) != Presence::Elsewhere {
+        return Ok(());
+    }
+    Err(Error::Other(format!(
+        "the node {node} backs up another host that is also named {name}: enroll this host with \
+         another --name, or add --allow-other-host to back up the other one"
+    )))
+}
+
+/// Returns the host that runs `node`. A daemon of an earlier release cannot tell.
+fn node_host(daemon: &Daemon, node: &str) -> Option<IdentifiedHost> {
+    daemon.request(Verb::BackupHost, json!({"host": node})).ok().flatten()
+}
+
+/// Returns a sentence that names both hosts, unless every snapshot was made of this host's files.
+pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<String>, Error> {
+    let here = this_host(daemon)?;
+    let Some(details) = &header.provenance.details else {
+        let source = unrecorded_host(daemon, header, &here, &header.manifest.writer)?;
+        return Ok(here.differs_from(&source));
+    };
+
+    for source in &details.sources {
+        let mismatch = match &source.host {
+            SourceHost::Named(name) => {
+                here.differs_from_writer(daemon, name, source.identified.clone(), source)
+            }
+            SourceHost::Hostname(name) => here.differs_from_restic(name),
+            SourceHost::Unrecorded { writer } => {
+                let name = unrecorded_host(daemon, header, &here, writer)?;
+                let identified = node_host(daemon, &header.manifest.host);
+                here.differs_from_writer(daemon, &name, identified, source)
+            }
+        };
+        if mismatch.is_some() {
+            return Ok(mismatch);
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the host of a snapshot that records only `writer`, the replica that received it.
+fn unrecorded_host(
+    daemon: &Daemon,
+    header: &ReadHeader,
+    here: &Host,
+    writer: &str,
+) -> Result<String, Error> {
+    let node = json!({"host": header.manifest.host});
+    let rows: Vec<StatusRow> = daemon.request(Verb::BackupStatus, node)?;
+
+    Ok(match rows.into_iter().next().and_then(|row| row.host) {
+        // A replica receives the snapshots of observers, but not of other replicas.
+        Some(host) if host != here.name || !here.is_replica => host,
+        _ => writer.to_owned(),
+    })
+}
+
+/// This host, as the cluster knows it.
+struct Host {
+    name: String,
+    is_replica: bool,
+}
+
+impl Host {
+    fn differs_from(&self, other: &str) -> Option<String> {
+        (other != self.name).then(|| sentence(other, &self.name))
+    }
+
+    fn differs_from_restic(&self, stated: &str) -> Option<String> {
+        let own = host_names::own_name();
+
+        match compare_names(stated, &own) {
+            Likeness::Same => None,
+            Likeness::OtherDomain if stated != self.name => Some(sentence(stated, &own)),
+            _ => self.differs_from(stated),
+        }
+    }
+
+    fn differs_from_writer(
+        &self,
+        daemon: &Daemon,
+        name: &str,
+        identified: Option<IdentifiedHost>,
+        files: &SavedFiles,
+    ) -> Option<String> {
+        if name != self.name {
+            return self.differs_from(name);
+        }
+
+        let host = identified.filter(|host| host.name == name)?;
+        match presence(daemon, &host) {
+            Presence::Here => None,
+            Presence::Elsewhere => {
+                Some(format!("the files are those of another host that is also named {name}"))
+            }
+            Presence::Unknown => {
+                let saved = files.scope.as_ref()?.hostname.as_ref()?;
+                let own = host_names::own_name();
+                (compare_names(saved, &own) == Likeness::OtherDomain).then(|| sentence(saved, &own))
+            }
+        }
+    }
+}
+
+fn sentence(other: &str, own: &str) -> String {
+    format!("the files are those of {other}, but this is {own}")
+}
+
+fn this_host(daemon: &Daemon) -> Result<Host, Error> {
+    let of =
+        |status: &Status| Host { name: status.name.clone(), is_replica: !status.is_of_observer() };
+    let Daemon::Remote(_, certificate) = daemon else {
+        return Ok(of(&daemon.request(Verb::Status, Value::Null)?));
+    };
+
+    // A certificate can be copied to another host, so the daemons that run here count more.
+    let name = certificate.subject().name.clone();
+    let local = local_daemons(daemon);
+    Ok(match local.iter().find(|status| status.name == name) {
+        Some(status) => of(status),
+        None if local.is_empty() => Host { name, is_replica: false },
+        None => Host {
+            name: format!("{}, with the certificate of {name}", local[0].name),
+            is_replica: false,
+        },
+    })
+}
+
+/// Where a host is that has the name of this one.
+#[derive(PartialEq)]
+enum Presence {
+    Here,
+    Elsewhere,
+    /// It runs nowhere, and nothing runs here under its name. This may be it, with keepfs stopped.
+    Unknown,
+}
+
+/// One machine can have several certificates of one name, so all of its daemons count.
+fn presence(selected: &Daemon, host: &IdentifiedHost) -> Presence {
+    if identity(selected) == host.identity {
+        return Presence::Here;
+    }
+
+    let mut local = local_daemons(selected);
+    local.retain(|status| status.name == host.name);
+    let may_be_it = |status: &Status| match host.identity {
+        Identity::Replica => !status.is_of_observer(),
+        // The certificate of another user's mount cannot be read.
+        Identity::Certificate(_) => {
+            status.is_of_observer()
+                && Daemon::of_observer(status.clone())
+                    .map_or(true, |daemon| identity(&daemon) == host.identity)
+        }
+    };
+
+    if local.iter().any(may_be_it) {
+        Presence::Here
+    } else if host.is_running || !local.is_empty() {
+        Presence::Elsewhere
+    } else {
+        Presence::Unknown
+    }
+}
+
+fn identity(daemon: &Daemon) -> Identity {
+    match daemon {
+        Daemon::Local(_) => Identity::Replica,
+        Daemon::Remote(_, certificate) => Identity::Certificate(certificate.number()),
+    }
+}
+
+#[derive(Debug, PartialEq)]
+enum Likeness {
+    Same,
+    OtherDomain,
+    Different,
+}
+
+/// Compares two host names as far as both go.
+fn compare_names(one: &str, other: &str) -> Likeness {
+    let mut labels = one.split_terminator('.').zip(other.split_terminator('.'));
+    let agree = |(one, other): (&str, &str)| one.eq_ignore_ascii_case(other);
+
+    if !labels.next().is_some_and(agree) {
+        Likeness::Different
+    } else if labels.all(agree) {
+        Likeness::Same
+    } else {
+        Likeness::OtherDomain
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_names_are_compared_as_far_as_both_go() {
+        for (one, other, expected) in [
+            ("db1", "db1", Likeness::Same),
+            ("db1", "db1.east.example.org", Likeness::Same),
+            ("DB1.east", "db1.east.example.org.", Likeness::Same),
+            ("db1.east.example.org", "db1.west.example.org", Likeness::OtherDomain),
+            ("db1.east", "db2.east", Likeness::Different),
+            ("db1", "db10", Likeness::Different),
+            ("", "db1", Likeness::Different),
+        ] {
+            assert_eq!(compare_names(one, other), expected, "{one} and {other}");
+            assert_eq!(compare_names(other, one), expected, "{other} and {one}");
+        }
+    }
+}

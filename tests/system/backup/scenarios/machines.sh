@@ -1,0 +1,22 @@
+# Observers that are machines of their own. Each has its own host name, /srv and /run, and sees no
+# other mount. They take their names in the cluster from their host names.
+. "$here/../backup/scenarios/common.sh"
+fleet=$(keepfs token --role observer --uses 20 --at o.data)
+# Mounts the tree at $1, on a machine with the host name $2. Further arguments are flags.
+machine() {
+    mkdir -p "$1.srv/app"
+    unshare --uts --mount bash -ec '
+        hostname $2; mount --bind $1.srv /srv; mount -t tmpfs none /run; umount -l h o
+        exec keepfs mount --state $1.data "${@:4}" $3 $PWD/$1' - "$1" "$2" "$fleet" "${@:3}" \
+        >"$1.log" 2>&1 &
+    pid[$1]=$!
+    soon grep -x ready "$1.log"
+}
+on() { nsenter --uts --mount --target "${pid[$1]}" env -C "$work" "${@:2}"; }
+retire() { kill -INT "${pid[$1]}"; wait "${pid[$1]}"; }
+# Runs a command on a machine with the host name $1 that has the files of $2, and no daemon.
+without_daemon() {
+    KEEPFS_CLUSTER=$fleet unshare --uts --mount bash -ec '
+        hostname $1; mount --bind $2.srv /srv; mount -t tmpfs none /run; umount -l h o
+        exec "${@:3}" --state $1.client' - "$@"
+}

@@ -1,0 +1,32 @@
+# Two hosts that only mount the tree have one name, and write to one node.
+. "$here/../backup/scenarios/machines.sh"
+stream() { on "$1" sh -c "echo $1 $RANDOM >$1/backup/node/$2/backup"; }
+kept() { backup prune "$1" >/dev/null; grep -c ^stays "$nodes/$1/prune"; }
+
+node shared 'stream keep="last 1"'
+node single 'stream keep="last 1"'
+node files 'stream expand=tar'
+machine east db1.east.test
+machine west db1.west.test
+
+for host in east west west east west; do stream $host shared; done
+equal "$(kept shared)" 2
+soon grep west $nodes/shared/backup
+never prints outsider backup list shared
+never prints 'not backed up' on west keepfs status
+
+echo east >east.srv/app/f
+on east sh -c 'tar -C / -c srv/app >east/backup/node/files/backup'
+fails_with --allow-other-host on west keepfs backup restore files:/srv/app /srv/app --in-place
+on east keepfs backup restore files:/srv/app /srv/app --in-place
+
+# The last stream of a lost host stays.
+stream east single
+retire east
+stream west shared
+equal "$(kept shared)" 2
+
+# A host that follows another with a new certificate is the same writer.
+machine new db1.east.test
+stream new single
+equal "$(kept single)" 1

@@ -1,0 +1,70 @@
+# Two hosts have one short name. No command on the second acts on the first.
+. "$here/../backup/scenarios/machines.sh"
+restore=(keepfs backup restore db1:/srv/app --in-place)
+schedule=(keepfs backup schedule /srv/app)
+is_refused() { on "$1" keepfs status | grep -q 'this host is not backed up.*--name'; }
+
+machine east db1.east.test --backups
+echo east >east.srv/app/f
+on east "${schedule[@]}"
+soon on east keepfs backup run db1
+
+for flag in --backups --lost-lock=ignore; do
+    machine west db1.west.test $flag
+    echo west >west.srv/app/f
+    fails_with --name on west "${schedule[@]}"
+    fails_with --name on west keepfs backup run db1
+    fails_with --allow-other-host on west "${restore[@]}"
+    holds west.srv/app/f west
+    if [ $flag = --backups ]; then is_refused west; else never is_refused west; fi
+    never is_refused east
+    retire west
+done
+
+machine west db1.west.test
+on west keepfs backup run db1 --allow-other-host
+on west "${restore[@]}" --allow-other-host
+holds west.srv/app/f east
+retire west
+
+# The name of a replica.
+machine twin o --backups
+is_refused twin
+fails_with --name on twin "${schedule[@]}"
+retire twin
+
+# A second certificate on the same machine is no other host.
+on east "${restore[@]}" --cluster "$fleet" --state east.client
+on east keepfs backup run db1 --cluster "$fleet" --state east.client
+
+# Without a daemon, only a host that runs elsewhere or has another domain is known to be another.
+fails_with 'also named db1' without_daemon db1.east.test west "${restore[@]}"
+retire east
+soon without_daemon db1.east.test east "${restore[@]}"
+fails_with 'but this is db1.west.test' without_daemon db1.west.test west "${restore[@]}"
+
+# A renamed host keeps its certificate.
+machine east renamed.test --backups
+on east "${restore[@]}"
+soon on east keepfs backup run db1
+retire east
+
+# A reinstalled host gets the name once the operator says so.
+machine new db1.north.test --backups
+is_refused new
+rm o/backup/strategy/.observer-db1
+soon not is_refused new
+on new "${restore[@]}"
+holds new.srv/app/f east
+
+# restic records the full name.
+mkdir $nodes/clients
+KEEPFS_RESTIC_LISTEN=8000 relaunch
+mount --bind east.srv /srv
+as_client clients backup --host db1.east.test /srv/app
+soon fails_with 'those of db1.east.test' on new keepfs backup restore clients:/srv/app --in-place
+for name in db1 db1.north.test; do
+    mkdir $nodes/$name-client
+    as_client $name-client backup --host $name /srv/app
+    soon on new keepfs backup restore $name-client:/srv/app --in-place
+done
