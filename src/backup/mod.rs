@@ -107,6 +107,8 @@ pub mod store;
 pub mod strategy;
 
 mod tar;
+#[cfg(test)]
+mod tests;
 pub mod transfer;
 mod truncation;
 mod wiring;

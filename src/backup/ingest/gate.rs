@@ -363,3 +363,6 @@ pub(super) fn reason(
         (None, None) => missed.map(|gaps| Marker::PARTIAL.set(&gaps)),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -136,3 +136,122 @@ fn unrepeated<'a, 'b: 'a>(parts: impl Iterator<Item = (&'a usize, &'a Part<'b>)>
     }
     kept
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::model::delivery::examples::Example;
+    use jiff::tz::TimeZone;
+
+    fn part(example: &Example) -> Part<'_> {
+        let at = example.manifest.finished_at().unwrap();
+        Part {
+            at,
+            day: at.to_zoned(TimeZone::UTC).date(),
+            rank: example.manifest.rank(),
+            is_accepted: example.manifest.is_accepted(),
+            night_bytes: example.files.bytes,
+            files: (!example.is_old).then_some(&example.files),
+        }
+    }
+
+    /// Compares the hours of the deliveries that `select` returns with those of each row.
+    fn check(select: fn(&Parts<'_>) -> Vec<usize>, table: &[(&str, &str, &str)]) {
+        for (situation, history, expected) in table {
+            let all = Vec::from_iter(history.rsplit("; ").map(Example::parse));
+            let parts = Parts(all.iter().map(part).enumerate().collect());
+
+            let selected = BTreeSet::from_iter(select(&parts));
+            let hour = |index: &usize| (parts.0[index].at.as_second() / 3600).to_string();
+            let hours = Vec::from_iter(selected.iter().rev().map(hour));
+            assert_eq!(hours.join(" "), *expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_selected_day_keeps_the_last_copy_of_each_file() {
+        let table = [
+            ("two jobs, and the day before", "23 a; 26 b; 47 c", "26 47"),
+            ("a job runs twice", "26 a; 27 a", "27"),
+            ("its second run fails", "26 a; 27 suspect a", "26 27"),
+            ("its first run fails", "26 suspect a; 27 a", "27"),
+            ("both fail", "26 suspect a; 27 suspect a", "27"),
+            ("the first has no list", "26 old a; 27 a", "26 27"),
+            ("the second has no list", "26 a; 27 old a", "26 27"),
+        ];
+        check(|parts| parts.of_days(&BTreeSet::from([0])), &table);
+    }
+
+    #[test]
+    fn a_delivery_keeps_those_that_are_restored_with_it() {
+        let table = [
+            ("twelve hours before it", "11 a; 12 b; 24 c; 99 d", "12 24"),
+            ("it has replaced one", "2 a; 3 a; 99 d", "3"),
+            ("only a later one has replaced it", "2 a; 3 b; 4 a", "2 3"),
+        ];
+        check(|parts| parts.of_window(1), &table);
+    }
+
+    #[test]
+    fn a_stream_keeps_no_delivery() {
+        let example = Example::parse("2 a");
+        let parts = Parts(BTreeMap::from([(1, part(&example))]));
+
+        assert!(parts.of_window(0).is_empty());
+        assert!(parts.of_days(&BTreeSet::from([0])).is_empty());
+    }
+
+    #[test]
+    fn last_counts_a_run_of_deliveries_once() {
+        let table = [
+            ("two steps of a script", "2 a; 14 b", "14"),
+            ("over twelve hours apart", "2 a; 15 b", "2 15"),
+            ("steps that never pause", "1 a; 10 b; 20 c", "1 20"),
+            ("a file is written again", "2 a; 3 a", "2 3"),
+            ("a script runs twice", "2 a; 3 b; 4 a; 5 b", "3 5"),
+            ("a log is continued", "2 >>log; 3 >>log", "3"),
+            ("the first has no list", "2 old a; 3 b", "2 3"),
+            ("the second has no list", "2 a; 3 old b", "2 3"),
+        ];
+        check(|parts| parts.last_of_runs(&Vec::from_iter(0..parts.0.len())), &table);
+    }
+
+    #[test]
+    fn small_nights_do_not_displace_the_last_large_one() {
+        let table = [
+            ("only the log still comes", "2 db=400; 26 db=400; 50 log=1", "26"),
+            ("a tenth is left", "2 db=400; 26 db=40", ""),
+            ("the dump has come again", "2 db=400; 26 log=1; 50 db=400", ""),
+            ("the last dump has failed", "2 db=400; 26 suspect db=400; 50 log=1", "2"),
+            ("the small size is accepted", "2 db=400; 26 accepted db=1; 50 db=1", ""),
+            ("the large size was accepted", "2 accepted db=400; 26 log=1", "2"),
+        ];
+        check(|parts| parts.last_of_their_size(), &table);
+    }
+
+    #[test]
+    fn the_last_accepted_delivery_stays_while_it_hides_earlier_ones() {
+        let table = [
+            ("none is accepted", "2 a; 26 a", ""),
+            ("two are accepted", "2 a; 26 accepted a; 50 accepted a; 74 a", "50"),
+            ("the earlier ones are pruned", "26 accepted a; 50 a", ""),
+        ];
+        check(|parts| Vec::from_iter(parts.last_accepted()), &table);
+    }
+
+    #[test]
+    fn a_failure_lowers_its_neighbors_until_its_files_come_again() {
+        let table = [
+            ("nothing fails", "2 a; 3 b", ""),
+            ("another job of its day", "1 a; 22 suspect b", "1 22"),
+            ("another job before midnight", "23 a; 25 suspect b", "23 25"),
+            ("another job after it", "2 suspect a; 3 b", "2 3"),
+            ("the nights before and after", "2 a; 26 suspect a; 50 a", "26"),
+            ("a second try succeeds", "1 b; 2 suspect a; 3 a", ""),
+            ("a second try fails", "13 b; 23 suspect a; 34 suspect a", "13 23 34"),
+            ("it has delivered no file", "2 suspect; 3 a", "2 3"),
+            ("it has no list", "2 suspect old a; 3 a", "2 3"),
+        ];
+        check(|parts| Vec::from_iter(parts.beside_failures()), &table);
+    }
+}

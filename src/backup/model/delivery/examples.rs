@@ -11,11 +11,13 @@ use std::collections::BTreeSet;
 /// - `NAME`, `NAME=KIB` and `>>NAME`: a file of 100 KiB, one of that size, and an appended one;
 /// - `NAME*COUNT`: as many files;
 /// - `suspect`, `accepted`, and `old` for a release that lists no files;
+/// - `early` if the rest of its night may make up for its failure;
 /// - `run:COMMAND` for a run of `keepfs backup store`.
 pub(crate) struct Example {
     pub manifest: Manifest,
     pub files: DeliveredFiles,
     pub is_old: bool,
+    is_early: bool,
     names: BTreeSet<NameHash>,
 }
 
@@ -25,6 +27,7 @@ impl Example {
         let hour: i64 = words.next().unwrap().parse().unwrap();
         let mut manifest = manifest_at(Timestamp::from_second(hour * 3600).unwrap());
         let mut is_old = false;
+        let mut is_early = false;
         let mut command = None;
         let mut paths = Vec::new();
         let mut files = Vec::new();
@@ -35,6 +38,7 @@ impl Example {
                 None if word == "suspect" => manifest.state = State::Suspect,
                 None if word == "accepted" => manifest.warning = Some("accepted at a".into()),
                 None if word == "old" => is_old = true,
+                None if word == "early" => is_early = true,
                 None => add_files(word, &mut paths, &mut files),
             }
         }
@@ -43,12 +47,13 @@ impl Example {
         let undated = NameHash::undated(paths.iter().map(String::as_bytes));
         let files = DeliveredFiles { command, ..DeliveredFiles::new(files, undated) };
         manifest.bytes = files.bytes + 1024 * files.count as u64;
-        Example { manifest, files, is_old, names }
+        Example { manifest, files, is_old, is_early, names }
     }
 
     /// Returns it as the only delivery of its night.
     pub fn delivery(&self) -> Delivery {
-        let facts = (!self.is_old).then(|| DeliveryFacts::alone(self.files.clone()));
+        let alone = DeliveryFacts::alone(self.files.clone());
+        let facts = (!self.is_old).then_some(DeliveryFacts { is_early: self.is_early, ..alone });
         let finished = self.manifest.finished_at().unwrap();
         Delivery { manifest: self.manifest.clone(), finished, facts }
     }

@@ -316,4 +316,88 @@ mod tests {
     fn the_run_that_has_ended_a_failure_stays() {
         assert_eq!(hours("2 suspect run:x a; 3 run:x b; 4 run:y c", evidence_of_recoveries), "3");
     }
+
+    #[test]
+    fn a_failure_needs_its_own_names_only_if_they_can_be_expected() {
+        for (situation, history, is_open) in [
+            ("it was early, and the rest comes", "2 db; 26 suspect early db; 27 www", false),
+            ("it was early, and nothing comes", "2 db; 26 suspect early db", true),
+            ("its release has listed no names", "2 db; 26 suspect old db; 27 www", false),
+            ("too many names to list", "2 f*300; 26 suspect f*300; 50 www", false),
+            ("only another job has succeeded before", "1 www; 2 suspect db; 26 www", false),
+            ("new names come again in their night", "2 suspect db; 3 db", false),
+        ] {
+            let all = deliveries(history);
+            assert_eq!(open_failures(&all).next().is_some(), is_open, "{situation}");
+        }
+    }
+
+    #[test]
+    fn each_job_keeps_only_its_newest_failure_and_its_own_last_success() {
+        for (situation, history, expected) in [
+            ("a job fails twice", "2 db; 26 suspect db; 50 suspect db", "2 50"),
+            ("a command fails twice", "2 run:x a; 26 suspect run:x; 50 suspect run:x", "2 50"),
+            ("another job ran in between", "2 db; 3 www; 26 suspect db", "2 26"),
+            ("another command ran in between", "2 run:x a; 3 run:y b; 26 suspect run:x", "2 26"),
+            ("it has never succeeded", "2 www; 26 suspect db", ""),
+            ("its files come again in a failure", "2 a; 26 suspect a; 27 suspect a b", "2 26"),
+            ("a job that never has files", "2; 26 suspect; 27 www", "2 26"),
+        ] {
+            assert_eq!(hours(history, evidence_of_failures), expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn the_last_good_copy_of_each_file_that_had_failed_stays() {
+        for (situation, history, expected) in [
+            ("nothing has failed", "2 db; 26 db", ""),
+            ("the command fails again", "2 suspect run:x a; 3 suspect run:x a", ""),
+            ("they come in two steps", "2 a b; 26 suspect a b; 27 a; 28 b; 29 www", "27 28"),
+            ("one comes twice", "2 a b; 26 suspect a b; 27 a; 28 a", "28"),
+            ("its second copy fails", "2 a b; 26 suspect a b; 27 a; 28 suspect a", "27"),
+            ("all fail again", "2 a b; 26 suspect a b; 27 a; 28 suspect a b; 29 b", "29"),
+            ("the names were new", "2 suspect a; 3 a b", ""),
+        ] {
+            assert_eq!(hours(history, evidence_of_recoveries), expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_failure_may_be_early_unless_the_gate_has_ruled_that_out() {
+        for (situation, text, expected) in [
+            ("its own files have shrunk", "2 suspect db", false),
+            ("the rest of its night was missing", "2 suspect early db", true),
+            ("its release has not recorded that", "2 suspect old db", true),
+        ] {
+            assert_eq!(Example::parse(text).delivery().may_be_early(), expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn only_a_snapshot_of_the_backup_directory_is_a_delivery() {
+        let delivery = Example::parse("2 db").manifest;
+        let stream = Manifest { directory: false, ..delivery.clone() };
+
+        assert!(Delivery::from_json(&delivery.to_json()).is_some());
+        assert!(Delivery::from_json(&stream.to_json()).is_none());
+    }
+
+    #[test]
+    fn facts_without_a_value_are_not_stored() {
+        let facts = DeliveryFacts::alone(Example::parse("2 db").files);
+        let stored = serde_json::to_value(&facts).unwrap();
+
+        assert_eq!(stored.get("restored_bytes"), None);
+        assert_eq!(stored.get("is_early"), None);
+        assert_eq!(serde_json::from_value::<DeliveryFacts>(stored).unwrap(), facts);
+    }
+
+    #[test]
+    fn nearness_holds_in_both_directions() {
+        let delivery = Example::parse("24 db").delivery();
+        for (hour, expected) in [(11, false), (12, true), (36, true), (37, false)] {
+            let time = Timestamp::from_second(hour * 3600).unwrap();
+            assert_eq!(delivery.is_near(time), expected, "hour {hour}");
+        }
+    }
 }

@@ -364,3 +364,6 @@ impl<'a> Survey<'a> {
 fn of_kind(files: &BTreeSet<FileKey>, kind: FileKind) -> impl Iterator<Item = FileKey> {
     files.iter().copied().filter(move |file| file.0 == kind)
 }
+
+#[cfg(test)]
+mod tests;

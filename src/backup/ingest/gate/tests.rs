@@ -1,0 +1,449 @@
+//! The gate's verdict on the last snapshot of a history.
+
+use super::*;
+use crate::backup::engine::{Archived, FILES, Label, StreamReader, WriteObserver};
+use crate::backup::file_id::FileId;
+use crate::backup::model::credentials::Credentials;
+use crate::backup::model::delivery::examples::Example;
+use crate::backup::model::entry::StoredEntry;
+use crate::backup::model::stored_text::{ACCEPTED, ResticOrigin};
+use crate::backup::model::writer::Attribution;
+use crate::backup::strategy::RESTIC;
+use crate::backup::tests::{FixedCatalog, credentials, repositories};
+use crate::tree::TREE_NODE;
+use Sign::*;
+use std::io::Read;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A part of a verdict. Each verdict starts with one of the first six.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Sign {
+    Good,
+    /// Complete, but it displaces nothing until it is accepted.
+    Doubt,
+    /// Usable beside the entries that it has missed.
+    Partial,
+    /// Usable beside a loss that can be accepted.
+    Gap,
+    /// Suspect until it is accepted.
+    Loss,
+    /// Suspect for good.
+    Flaw,
+    Increment,
+    /// The rest of its night may make up for it.
+    Early,
+    Shrunk,
+    Halved,
+    Hollow,
+    Held,
+    Emptied,
+    SmallHost,
+    EmptyHost,
+    Advice,
+}
+
+/// How a reason or a warning shows each sign.
+const PHRASES: [(Sign, &str); 8] = [
+    (Shrunk, "has shrunk"),
+    (Halved, "less than half"),
+    (Hollow, "holds no data"),
+    (Held, HELD),
+    (Emptied, "nothing is left"),
+    (SmallHost, "is much smaller"),
+    (EmptyHost, "empty on this new host"),
+    (Advice, "keepfs backup store"),
+];
+
+/// A new snapshot whose first word is its hour. By default it is a stream of 400 KiB.
+///
+/// [`Upload::apply`] has the other words. After `dir` follow those of an [`Example`].
+struct Upload {
+    manifest: Manifest,
+    found: Findings,
+    files: Option<DeliveredFiles>,
+    is_held: bool,
+    is_accepted: bool,
+    holder: Holder,
+}
+
+impl Upload {
+    fn parse(text: &str) -> Upload {
+        let mut halves = text.split(" dir ");
+        let mut words = halves.next().unwrap().split(' ');
+        let hour = words.next().unwrap();
+
+        let mut upload = Upload {
+            manifest: Example::parse(hour).manifest,
+            found: Findings::default(),
+            files: None,
+            is_held: false,
+            is_accepted: false,
+            holder: Holder::default(),
+        };
+        upload.manifest.started = upload.manifest.finished.clone();
+        upload.manifest.snapshot = FileId::of(text.as_bytes());
+        upload.manifest.sha256 = upload.manifest.snapshot;
+        upload.manifest.bytes = 400 << 10;
+        upload.manifest.directory = false;
+
+        if let Some(files) = halves.next() {
+            let example = Example::parse(&format!("{hour} {files}"));
+            upload.manifest.directory = true;
+            upload.manifest.bytes = example.manifest.bytes;
+            upload.files = (!example.is_old).then_some(example.files);
+        }
+
+        words.for_each(|word| upload.apply(word));
+        upload
+    }
+
+    fn apply(&mut self, word: &str) {
+        let value = word.rsplit(':').next().unwrap();
+        let time = || Timestamp::from_second(value.parse().unwrap()).unwrap();
+        let missed = |why: &str| Missed { path: value.to_owned(), why: why.to_owned() };
+
+        match word.split(':').next().unwrap() {
+            "task" => self.manifest.strategy = Some(value.to_owned()),
+            "outsider" => self.manifest.mark_outsider(),
+            "tree" => self.manifest.host = TREE_NODE.to_owned(),
+            "backdated" => self.manifest.rebuilt = true,
+            "same" => self.manifest.sha256 = FileId::of(b"same"),
+            "started" => self.manifest.started = timestamp(time()),
+            "claims" => self.found.claimed = Some(time()),
+            "failed" => self.found.flaw = Some("the command has failed".into()),
+            "cut" => self.found.content = Content::Defective("the archive is cut off".into()),
+            "hollow" => self.found.content = Content::Empty(Marker::EMPTY.set("the stream")),
+            "omits" => self.found.content = Content::Increment { omits_most: value == "most" },
+            "quotes" => self.found.warnings.push(Marker::SOURCE_LOSS.set("a name")),
+            "no-keep" => self.found.may_shrink = true,
+            "relative" => self.found.has_relative_paths = true,
+            "unmounted" => self.found.losses.push(missed("nothing is left")),
+            "held" => self.is_held = true,
+            "accepted" => self.is_accepted = true,
+            "stalled" => self.holder.is_stalled = true,
+            "entries" => self.run().entries = value.parse().unwrap(),
+            "empty" => self.run().empty.push(value.to_owned()),
+            "missed" => {
+                self.run().missed.push(missed("it cannot be read"));
+                self.run().missing += 1;
+            }
+            "host" => {
+                self.run().strategy = RESTIC.to_owned();
+                self.run().reason = ResticOrigin::encode("", value);
+            }
+            path if path.starts_with('/') => self.run().paths.push(path.to_owned()),
+            size => self.manifest.bytes = size.trim_end_matches('k').parse::<u64>().unwrap() << 10,
+        }
+    }
+
+    fn run(&mut self) -> &mut Run {
+        self.manifest.run.get_or_insert_with(|| Run {
+            strategy: "daily".into(),
+            paths: Vec::new(),
+            reason: String::new(),
+            parent: None,
+            entries: 10,
+            read: 0,
+            missing: 0,
+            missed: Vec::new(),
+            empty: Vec::new(),
+        })
+    }
+
+    /// Passes it through the gate, and adds it to the catalog.
+    fn commit(self, catalog: &mut FixedCatalog, repository: &Arc<Repository>) -> Admitted {
+        let Upload { mut manifest, mut found, files, is_held, is_accepted, holder } = self;
+        catalog.is_held = is_held;
+        found.delivered = files.map(|files| Delivered {
+            files,
+            engine: Arc::new(holder.clone()),
+            repository: repository.clone(),
+        });
+
+        let facts = admit(catalog, &mut manifest, found).unwrap();
+        if is_accepted {
+            manifest.state = State::Complete;
+            manifest.reason = None;
+            manifest.warning = Some(ACCEPTED.to_owned());
+        }
+
+        catalog.manifests.push(Attribution::default().to_json(&manifest, facts.clone()));
+        Admitted { manifest, facts, listings: holder.listings.load(Ordering::Relaxed) }
+    }
+}
+
+struct Admitted {
+    manifest: Manifest,
+    facts: Option<DeliveryFacts>,
+    /// The number of snapshots whose files the gate has asked for.
+    listings: usize,
+}
+
+impl Admitted {
+    /// Commits each snapshot of `history` in turn, and returns the last.
+    fn last_of(history: &str) -> Admitted {
+        let directory = tempfile::tempdir().unwrap();
+        let repository = repositories(directory.path()).with("web", credentials()).unwrap();
+        let mut catalog = FixedCatalog::default();
+
+        let mut last = None;
+        for text in history.split("; ") {
+            last = Some(Upload::parse(text).commit(&mut catalog, &repository));
+        }
+        last.unwrap()
+    }
+
+    fn verdict(&self) -> Vec<Sign> {
+        let manifest = &self.manifest;
+        let reason = manifest.reason.as_deref().unwrap_or_default();
+        let warning = manifest.warning.as_deref().unwrap_or_default();
+        let is_acceptable = Marker::SOURCE_LOSS.is_set(reason);
+
+        let mut signs = vec![match manifest.state {
+            State::Complete if manifest.unaccepted_shrinkage().is_some() => Doubt,
+            State::Complete => Good,
+            _ if manifest.is_partial() && is_acceptable => Gap,
+            _ if manifest.is_partial() => Partial,
+            _ if is_acceptable => Loss,
+            _ => Flaw,
+        }];
+        signs.extend(manifest.is_incremental_stream().then_some(Increment));
+        signs.extend(self.facts.as_ref().is_some_and(|it| it.is_early).then_some(Early));
+
+        for (sign, phrase) in PHRASES {
+            signs.extend((reason.contains(phrase) || warning.contains(phrase)).then_some(sign));
+        }
+        signs
+    }
+}
+
+/// The holder of the snapshots. It counts the requests for their files, and lists none.
+#[derive(Clone, Default)]
+struct Holder {
+    is_stalled: bool,
+    listings: Arc<AtomicUsize>,
+}
+
+impl Engine for Holder {
+    fn browse(&self, _: &Arc<Repository>, _: FileId) -> Result<Box<dyn SnapshotReader>, Error> {
+        Ok(Box::new(self.clone()))
+    }
+
+    fn create(&self) -> Result<Credentials, Error> {
+        unreachable!("the gate writes nothing")
+    }
+
+    fn archive(
+        &self,
+        _: &Arc<Repository>,
+        _: Box<dyn Read + Send>,
+        _: &Label,
+        _: Arc<dyn WriteObserver>,
+    ) -> Result<Archived, Error> {
+        unreachable!("the gate writes nothing")
+    }
+
+    fn open(&self, _: &Arc<Repository>, _: FileId) -> Result<Box<dyn StreamReader>, Error> {
+        unreachable!("the gate reads no content")
+    }
+}
+
+impl SnapshotReader for Holder {
+    fn root(&self) -> StoredEntry {
+        StoredEntry::directory(FileId::of(b"root"))
+    }
+
+    fn root_of(&self, _: FileId) -> Result<StoredEntry, Error> {
+        self.listings.fetch_add(1, Ordering::Relaxed);
+        match self.is_stalled {
+            true => Err(Error::Backup("the holder does not answer".into())),
+            false => Ok(self.root()),
+        }
+    }
+
+    fn list(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
+        let mut files = StoredEntry::directory(FileId::of(b"files"));
+        files.entry.name = FILES.into();
+        Ok(Vec::from_iter((directory.pieces == self.root().pieces).then_some(files)))
+    }
+
+    fn piece(&self, _: FileId) -> Result<Vec<u8>, Error> {
+        unreachable!("the gate reads no content")
+    }
+
+    fn length(&self, _: FileId) -> u64 {
+        unreachable!("the gate reads no content")
+    }
+}
+
+fn check(table: &[(&str, &str, &[Sign])]) {
+    for (situation, history, expected) in table {
+        assert_eq!(Admitted::last_of(history).verdict(), *expected, "{situation}");
+    }
+}
+
+#[test]
+fn a_snapshot_is_compared_with_the_last_good_one_of_its_source() {
+    check(&[
+        ("the first backup", "1 1k", &[Good]),
+        ("half is left", "1 400k; 2 200k", &[Good]),
+        ("less than half is left", "1 400k; 2 199k", &[Good, Halved]),
+        ("less than a tenth is left", "1 400k; 2 39k", &[Loss, Shrunk]),
+        ("most files are gone", "1 /a entries:100; 2 /a entries:2 100k", &[Loss, Shrunk]),
+        ("it stays small", "1 400k; 2 1k; 3 1k", &[Loss, Shrunk]),
+        ("the loss was accepted", "1 400k; 2 accepted 1k; 3 1k", &[Good]),
+        ("only a failed backup was larger", "1 failed 400k; 2 1k", &[Good]),
+        ("another task is larger", "1 task:dump 400k; 2 1k", &[Good]),
+        ("an outsider's stream shrinks", "1 outsider 400k; 2 outsider 1k", &[Good]),
+        ("a queue in the tree drains", "1 tree 400k; 2 tree 1k", &[Good]),
+        ("an old snapshot, and the source has grown since", "5 400k; 3 backdated 1k", &[Good]),
+        ("an old snapshot that had shrunk", "1 400k; 3 backdated 1k", &[Loss, Shrunk]),
+        ("the clock was set back", "5 400k; 3 1k", &[Loss, Shrunk]),
+    ]);
+}
+
+#[test]
+fn a_flaw_cannot_be_accepted() {
+    check(&[
+        ("the command fails", "1 failed", &[Flaw]),
+        ("the archive is cut off", "1 cut", &[Flaw]),
+        ("it fails early", "1 400k; 2 failed 1k", &[Flaw]),
+        ("it fails halfway", "1 400k; 2 failed 100k", &[Flaw]),
+        ("a file cannot be read", "1 /a missed:/a/file", &[Partial]),
+        ("the only path cannot be read", "1 /a missed:/a", &[Flaw]),
+        ("and the node is held too", "1 held /a missed:/a", &[Flaw]),
+        ("a warning quotes the advice to accept", "1 quotes", &[Good]),
+    ]);
+}
+
+#[test]
+fn a_stream_without_a_keep_rule_may_shrink() {
+    check(&[
+        ("it shrinks", "1 400k; 2 no-keep 20k", &[Doubt, Shrunk]),
+        ("that size was accepted", "1 accepted 20k; 2 400k; 3 no-keep 20k", &[Good]),
+        ("that size was only seen", "1 20k; 2 400k; 3 no-keep 20k", &[Doubt, Shrunk]),
+        ("another size was accepted", "1 accepted 61k; 2; 3 no-keep 20k", &[Doubt, Shrunk]),
+        ("it was another task's", "1 task:a accepted 20k; 2; 3 no-keep 20k", &[Doubt, Shrunk]),
+        ("a keep rule applies", "1 accepted 20k; 2 400k; 3 20k", &[Loss, Shrunk]),
+    ]);
+}
+
+#[test]
+fn an_archive_that_leaves_files_out_may_be_an_increment() {
+    check(&[
+        ("it leaves out most files", "1 400k; 2 omits:most 400k", &[Good, Increment]),
+        ("it leaves out some, and is small", "1 400k; 2 omits:some 1k", &[Good, Increment]),
+        ("a full archive excludes some", "1 400k; 2 omits:some 200k", &[Good]),
+        ("no full archive precedes it", "1 omits:most", &[Good]),
+        ("it is of the backup directory", "1 dir a; 2 omits:most dir a", &[Good]),
+        ("the next full one is as small", "1 400k; 2 omits:most 1k; 3 1k", &[Loss, Shrunk]),
+    ]);
+}
+
+#[test]
+fn a_source_that_may_be_blank_is_suspect() {
+    check(&[
+        ("a small dump becomes empty", "1 1k; 2 hollow 1k", &[Loss, Hollow]),
+        ("the first dump is empty", "1 hollow 1k", &[Good, Hollow]),
+        ("it was empty before", "1 hollow 1k; 2 hollow 1k", &[Good, Hollow]),
+        ("it had no bytes before", "1 0k; 2 hollow 1k", &[Good, Hollow]),
+        ("an earlier release let the same pass", "1 same 1k; 2 same hollow 1k", &[Good, Hollow]),
+        ("the node is held after a recovery", "1 held", &[Loss, Held]),
+        ("an outsider writes to a held node", "1 held outsider", &[Good]),
+        ("an old snapshot comes to a held node", "1 held backdated", &[Good]),
+    ]);
+}
+
+#[test]
+fn a_path_that_has_lost_its_data_is_a_gap() {
+    check(&[
+        ("one of two paths is emptied", "1 /a /b; 2 /a /b empty:/b", &[Gap, Emptied]),
+        ("the only path is emptied", "1 /a; 2 /a empty:/a", &[Loss, Emptied]),
+        ("it was always empty", "1 /a empty:/a; 2 /a empty:/a", &[Good]),
+        ("an empty path is added", "1 /a; 2 /a /b empty:/b", &[Good]),
+        ("a path is added as another is emptied", "1 /a; 2 /a /b empty:/a", &[Gap, Emptied]),
+        ("a disk is not mounted", "1 /a unmounted:/a/disk", &[Gap, Emptied]),
+        ("its path cannot be read at all", "1 /a /b missed:/b unmounted:/b/disk", &[Partial]),
+        ("the node is held too", "1 /a held unmounted:/a/disk", &[Loss, Emptied]),
+        ("the paths are stored elsewhere", "1 /a relative unmounted:/a/disk", &[Loss, Emptied]),
+        ("a missing path explains the size", "1 /a /b; 2 /a /b missed:/b 1k", &[Partial]),
+        ("a missing file does not", "1 /a; 2 /a missed:/a/file 1k", &[Loss, Shrunk]),
+    ]);
+}
+
+#[test]
+fn a_restic_client_is_compared_with_its_own_host() {
+    check(&[
+        ("it shrinks", "1 host:x /a; 2 host:x /a 1k", &[Loss, Shrunk]),
+        ("another host is larger", "1 host:y /a 1k; 2 host:x /a; 3 host:y /a 1k", &[Good]),
+        ("a new host of the same size", "1 host:x /a; 2 host:y /a", &[Good]),
+        ("a new host is much smaller", "1 host:x /a; 2 host:y /a 1k", &[Good, SmallHost]),
+        ("it has other paths", "1 host:x /a; 2 host:y /b 1k", &[Good]),
+        ("it brings an older snapshot", "5 host:x /a; 3 backdated host:y /a 1k", &[Good]),
+        ("it has an empty directory", "1 host:x /a; 2 host:y /a empty:/a", &[Good, EmptyHost]),
+        ("it has no data at all", "1 host:x /a; 2 host:y /a hollow 0k", &[Loss, Hollow]),
+        ("only a task had files there", "1 /a; 2 host:y /a empty:/a", &[Good]),
+        ("a task follows a client", "1 host:x /a; 2 /a empty:/a", &[Good]),
+    ]);
+}
+
+#[test]
+fn a_delivery_is_compared_with_other_deliveries() {
+    check(&[
+        ("a dump shrinks", "2 dir db=400; 26 dir db=1", &[Loss, Shrunk]),
+        ("a quarter is left", "2 dir db=400; 26 dir db=100", &[Good, Halved]),
+        ("a small step follows a large one", "2 dir db=400; 3 dir conf=1", &[Good]),
+        ("the mount lists no files", "2 dir db=400; 3 dir old conf=1", &[Loss, Shrunk]),
+        ("it follows a large stream", "2 400k; 26 dir db=1", &[Loss, Shrunk]),
+        ("it is an outsider's", "2 dir db=400; 26 outsider dir db=1", &[Good]),
+        ("a log comes first", "2 dir db=400; 26 dir >>log=1", &[Loss, Early, Shrunk]),
+        ("the log is large", "2 dir db=400; 26 dir >>log=400", &[Good]),
+        ("its script has failed", "2 dir db=400; 26 failed dir >>log=1", &[Flaw]),
+        ("its node is held", "2 dir db=400; 26 held dir >>log=1", &[Loss, Held]),
+        ("a script rewrites a stamp", "2 dir db stamp=0; 3 dir stamp=0", &[Loss, Shrunk, Advice]),
+        ("it runs under `store`", "2 dir db stamp=0; 3 dir run:x stamp=0", &[Loss, Shrunk]),
+    ]);
+}
+
+#[test]
+fn a_stalled_holder_is_asked_only_once() {
+    for (situation, history, expected) in [
+        ("it answers", "2 dir f*300; 3 dir g*300; 4 dir h*300", 3),
+        ("it has stalled", "2 dir f*300; 3 dir g*300; 4 stalled dir h*300", 1),
+    ] {
+        assert_eq!(Admitted::last_of(history).listings, expected, "{situation}");
+    }
+}
+
+/// The Unix time that a snapshot has got.
+#[derive(Debug, PartialEq)]
+enum Dated {
+    Started(i64),
+    /// It counts as an old snapshot that was finished then.
+    Old(i64),
+}
+
+#[test]
+fn a_claimed_time_can_only_make_a_snapshot_older() {
+    use Dated::{Old, Started};
+
+    for (situation, history, expected) in [
+        ("five minutes before the upload", "1 claims:3300", Started(3300)),
+        ("earlier than that", "1 claims:3299", Old(3299)),
+        ("the client's clock is ahead", "1 claims:9000", Started(3600)),
+        ("before 1970", "1 claims:-5", Old(0)),
+        ("a later one has overtaken it", "1 host:x; 1 host:x claims:3540", Old(3540)),
+        ("that is another host's", "1 host:y; 1 host:x claims:3540", Started(3540)),
+        ("it overlaps an earlier one", "1 claims:3500; 1 claims:3540", Started(3540)),
+        ("an earlier release stored a wrong start", "0 started:9000; 1 claims:3540", Started(3540)),
+    ] {
+        let manifest = Admitted::last_of(history).manifest;
+        let second = |time: &str| time.parse::<Timestamp>().unwrap().as_second();
+
+        let dated = match manifest.rebuilt {
+            true => Old(second(&manifest.finished)),
+            false => Started(second(&manifest.started)),
+        };
+        assert_eq!(dated, expected, "{situation}");
+    }
+}
