@@ -1,6 +1,6 @@
 //! Loads a data directory's identity, or creates it by bootstrapping or joining a cluster.
 
-use super::{address, same_cluster};
+use super::address;
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, permissions};
 use crate::error::Error;
 use crate::limits::REPLICAS_MAX;
@@ -58,13 +58,11 @@ pub(crate) fn check_start(config: &NodeConfig) -> Result<(), Error> {
 
 /// Returns the directory's identity and the cluster's keyring, creating the identity if needed.
 ///
-/// Fails if an existing identity contradicts `config`. `resumes` is whether the replica takes over
-/// the session of its predecessor.
+/// Fails if an existing identity contradicts `config`.
 pub fn load_or_create(
     config: &NodeConfig,
     directory: &DataDirectory,
     listener: &Listener,
-    resumes: bool,
 ) -> Result<(Identity, Keyring), Error> {
     check_start(config)?;
 
@@ -81,9 +79,7 @@ pub fn load_or_create(
             return Ok((joined, keyring()?));
         }
         if identity.id != UNASSIGNED {
-            let keyring = keyring()?;
-            same_cluster::check(config, &identity, &keyring, resumes)?;
-            return Ok((identity, keyring));
+            return Ok((identity, keyring()?));
         }
         stored_incarnation = Some(identity.incarnation);
     }

@@ -45,8 +45,12 @@ pub fn start(
         directory.sync_inherited()?;
     }
 
-    let (identity, keyring) =
-        identity::load_or_create(&config, &directory, &listener, kept.is_some())?;
+    let was_member = directory.identity()?.is_some_and(|it| it.cluster.is_some());
+    let (identity, keyring) = identity::load_or_create(&config, &directory, &listener)?;
+    let inquiry = match was_member {
+        true => same_cluster::check(&config, &identity, &keyring, kept.is_some())?,
+        false => None,
+    };
     let may_be_stale = identity.cluster.is_some() && directory.is_displaced()?;
     let Opened { disk, snapshots, boot_ids } = open(&directory, faults, may_be_stale)?;
     if may_be_stale && !is_new {
@@ -85,6 +89,9 @@ pub fn start(
     // From here on, a failure stops the threads that have started.
     let running = Running { shared: shared.clone(), threads };
     spawn_threads(&shared, replica, kept)?;
+    if let Some(inquiry) = inquiry {
+        inquiry.finish_in_background(Arc::downgrade(&shared));
+    }
     snapshots::offer(&shared);
     shared.services.peers.run(shared.clone())?;
     address::announce_if_changed(&shared)?;

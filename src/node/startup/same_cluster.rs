@@ -1,21 +1,31 @@
 //! Checks that a data directory belongs to the cluster that `--join` or `--bootstrap` names.
 //!
 //! One address that confirms the cluster is enough. If none answers, the replica continues in its
-//! stored cluster, because all replicas may be starting at once.
+//! stored cluster, because all replicas may be starting at once. A quorum may depend on this start,
+//! so it hardly waits for known members. If one of them contradicts later, the replica stops.
 
 use crate::disk::Identity;
 use crate::error::Error;
-use crate::node::{NodeConfig, Start};
+use crate::node::shared::Shared;
+use crate::node::{KEY_FILE, NodeConfig, Start};
 use crate::peers;
 use crate::peers::identity::{Keyring, Token};
-use crate::peers::wire::tls_stream::AuthenticationError;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, unbounded};
 use log::warn;
+use std::path::PathBuf;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-/// How long a start waits for the addresses of known members, which may be down or starting.
-const MEMBER_WAIT: Duration = Duration::from_secs(3);
+/// How long a start waits for the addresses of known members.
+const MEMBER_WAIT: Duration = Duration::from_millis(200);
+
+/// The question to the given addresses which cluster they belong to.
+pub(super) struct Inquiry {
+    cluster: u128,
+    data: PathBuf,
+    answers: Receiver<Answer>,
+}
 
 struct Answer {
     address: String,
@@ -23,63 +33,101 @@ struct Answer {
     cluster: Result<Option<u128>, Error>,
 }
 
-/// Fails if the given addresses belong to another cluster. A replica that `resumes` its session
-/// was a member a moment ago, and its locks cannot wait for a peer that does not answer.
+/// Fails if the given addresses belong to another cluster. Returns the inquiry if it is still open.
+///
+/// A replica that `resumes` its session was a member a moment ago, and asks no known member.
 pub(super) fn check(
     config: &NodeConfig,
     identity: &Identity,
     keyring: &Keyring,
     resumes: bool,
-) -> Result<(), Error> {
-    let Some(cluster) = identity.cluster else { return Ok(()) };
+) -> Result<Option<Inquiry>, Error> {
+    let Some(cluster) = identity.cluster else { return Ok(None) };
     let given = given_addresses(config, identity);
     let is_known = |address: &String| identity.members.iter().any(|it| it.address == *address);
     let has_member = given.iter().any(is_known);
     if given.is_empty() || has_member && (resumes || matches!(config.start, Start::Bootstrap(_))) {
-        return Ok(());
+        return Ok(None);
     }
 
-    let answers = ask(given, identity, keyring);
-    let deadline = Instant::now() + MEMBER_WAIT;
-    let next =
-        || if has_member { answers.recv_deadline(deadline).ok() } else { answers.recv().ok() };
+    // The key file may be that of the new cluster already, while the saved key is in use.
+    let key_file = config.key.clone().unwrap_or_else(|| config.data.join(KEY_FILE));
+    let other_key = Keyring::read(&key_file).ok().filter(|it| !it.continues(keyring));
+    let keyrings = Vec::from_iter(other_key.into_iter().chain([keyring.clone()]));
 
-    let mut conflict = None;
-    while let Some(Answer { address, cluster: answer }) = next() {
-        match answer {
-            Ok(Some(theirs)) if theirs == cluster => return Ok(()),
-            Ok(Some(theirs)) => conflict = Some(format!("{address} to {theirs:032x}")),
-            Err(error) if has_member && has_other_key(&error) => {
-                conflict = Some(format!("{address} to a cluster with another key"));
+    let answers = ask(&given, identity, &keyrings);
+    let inquiry = Inquiry { cluster, data: config.data.clone(), answers };
+    if has_member { inquiry.await_members() } else { inquiry.await_strangers().map(|()| None) }
+}
+
+impl Inquiry {
+    fn await_members(self) -> Result<Option<Inquiry>, Error> {
+        let deadline = Instant::now() + MEMBER_WAIT;
+        let mut conflict = None;
+
+        while let Ok(answer) = self.answers.recv_deadline(deadline) {
+            match self.judge(&answer) {
+                Some(Ok(())) => return Ok(None),
+                Some(Err(error)) => conflict = Some(error),
+                None => {}
             }
-            _ if has_member => {}
-            Ok(None) => warn!("the cluster at {address} is still bootstrapping"),
-            Err(error) => warn!("{error}"),
+        }
+
+        // A service manager must not try again, or it would succeed as soon as that host is down.
+        conflict.map_or(Ok(Some(self)), |error| Err(Error::Refused(with_remedy(&error))))
+    }
+
+    fn await_strangers(self) -> Result<(), Error> {
+        for answer in &self.answers {
+            if let Some(verdict) = self.judge(&answer) {
+                return verdict;
+            }
+            match answer.cluster {
+                Ok(_) => warn!("the cluster at {} is still bootstrapping", answer.address),
+                Err(error) => warn!("{error}"),
+            }
+        }
+
+        warn!(
+            "none of the --join or --bootstrap addresses is a known member of cluster {:032x}, \
+             which the data directory belongs to; this replica stays in that cluster",
+            self.cluster
+        );
+        Ok(())
+    }
+
+    /// Stops the replica if the first of the late answers names another cluster.
+    pub(super) fn finish_in_background(self, shared: Weak<Shared>) {
+        let finish = move || {
+            let verdict = self.answers.iter().find_map(|answer| self.judge(&answer));
+            if let (Some(Err(error)), Some(shared)) = (verdict, shared.upgrade()) {
+                shared.fail_as_rejected(with_remedy(&error));
+            }
+        };
+
+        if let Err(error) = threads::detach("ask-cluster", finish) {
+            warn!("{error}");
         }
     }
 
-    let Some(conflict) = conflict else {
-        if !has_member {
-            warn!(
-                "none of the --join or --bootstrap addresses is a known member of cluster \
-                 {cluster:032x}, which the data directory belongs to; this replica stays in that \
-                 cluster"
-            );
+    /// Returns `None` if the answer names no cluster.
+    fn judge(&self, answer: &Answer) -> Option<Result<(), Error>> {
+        let Answer { address, cluster: Ok(Some(theirs)) } = answer else { return None };
+        if *theirs == self.cluster {
+            return Some(Ok(()));
         }
-        return Ok(());
-    };
 
-    let problem = format!(
-        "belongs to cluster {cluster:032x}, and {conflict}; give a directory of its own to each \
-         cluster"
-    );
-    let error = Error::DataDirectory { path: config.data.clone(), problem };
-    if !has_member {
-        return Err(error);
+        let problem = format!(
+            "belongs to cluster {:032x}, and {address} to {theirs:032x}; give a directory of its \
+             own to each cluster",
+            self.cluster
+        );
+        Some(Err(Error::DataDirectory { path: self.data.clone(), problem }))
     }
+}
 
-    // A service manager must not try again, or it would succeed as soon as that host is down.
-    Err(Error::Refused(format!("{error}. To stay in this one, start without `join`")))
+fn with_remedy(conflict: &Error) -> String {
+    format!("{conflict}. To stay in this one, start without `join`")
 }
 
 fn given_addresses(config: &NodeConfig, identity: &Identity) -> Vec<String> {
@@ -97,27 +145,23 @@ fn given_addresses(config: &NodeConfig, identity: &Identity) -> Vec<String> {
 }
 
 /// Asks in parallel: a peer that is running this same check answers only after it finishes.
-fn ask(addresses: Vec<String>, identity: &Identity, keyring: &Keyring) -> Receiver<Answer> {
+fn ask(addresses: &[String], identity: &Identity, keyrings: &[Keyring]) -> Receiver<Answer> {
     let (sender, answers) = unbounded();
 
-    for address in addresses {
-        let sender = sender.clone();
-        let keyring = keyring.clone();
-        let name = identity.name.clone();
-        let incarnation = identity.incarnation;
-        let query = move || {
-            let cluster = peers::cluster_at(&address, &name, incarnation, keyring);
-            let _ = sender.send(Answer { address, cluster });
-        };
-        if let Err(error) = threads::detach("ask-cluster", query) {
-            warn!("{error}");
+    for keyring in keyrings {
+        for address in addresses.iter().cloned() {
+            let sender = sender.clone();
+            let keyring = keyring.clone();
+            let name = identity.name.clone();
+            let incarnation = identity.incarnation;
+            let query = move || {
+                let cluster = peers::cluster_at(&address, &name, incarnation, keyring);
+                let _ = sender.send(Answer { address, cluster });
+            };
+            if let Err(error) = threads::detach("ask-cluster", query) {
+                warn!("{error}");
+            }
         }
     }
     answers
-}
-
-/// Returns whether the peer's key is none that a rotation explains.
-fn has_other_key(error: &Error) -> bool {
-    let Error::Network { source, .. } = error else { return false };
-    matches!(AuthenticationError::of(source), Some(AuthenticationError::UnknownIssuer))
 }

@@ -6,13 +6,15 @@ first() {
     soon keepfs status --at first.data
 }
 second() {
-    (serve second 7012 --key key "$@" >second.log 2>&1) &
+    : >second.log
+    (serve second 7012 --key second-key "$@" >second.log 2>&1) &
     pid[second]=$!
 }
 end() { kill -INT "${pid[$1]}"; wait "${pid[$1]}"; }
 starts() { second "$@"; soon grep 'runs, listening' second.log; end second; }
 join=(--join 127.0.0.1:7011)
 
+cp -p key second-key
 first key
 second "${join[@]}"
 soon sh -c "keepfs member list --at first.data | grep 'second.*voter'"
@@ -26,15 +28,33 @@ kill -KILL "${pid[first]}"
 wait "${pid[first]}" || :
 starts "${join[@]}"
 
-(umask 077; keepfs key >other-key)
-for key in key other-key; do
-    rm -r first.data
-    first $key
-    second "${join[@]}"
-    code=0
+is_refused() {
+    local code=0
     wait "${pid[second]}" || code=$?
     equal $code 3
     grep 'a directory of its own to each cluster' second.log
-    starts
-    end first
-done
+}
+
+# A peer with another key proves nothing, unless that is now in this replica's key file too.
+(umask 077; keepfs key >other-key)
+rm -r first.data
+first other-key
+starts "${join[@]}"
+cp other-key second-key
+second "${join[@]}"
+is_refused
+starts
+end first
+cp key second-key
+
+rm -r first.data
+first key
+second "${join[@]}"
+is_refused
+
+# The answer comes after the start.
+kill -STOP "${pid[first]}"
+second "${join[@]}"
+soon grep 'runs, listening' second.log
+kill -CONT "${pid[first]}"
+is_refused
