@@ -77,7 +77,7 @@ impl Directories {
     }
 
     /// Returns the number in `myid`, or `None` if there is no such file.
-    pub fn server_id(&self) -> Result<Option<u64>, Error> {
+    pub(super) fn server_id(&self) -> Result<Option<u64>, Error> {
         read_number(&self.snapshots.with_file_name("myid"))
     }
 }

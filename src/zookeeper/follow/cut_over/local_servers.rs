@@ -36,11 +36,8 @@ pub(super) fn find(members: &[EnsembleMember], jvms: &[Jvm]) -> Result<Vec<Local
         if let Some(path) = imported.iter().find(|path| is_same_server(path, &own)) {
             without_jvm.retain(|other| other != path);
             found.push(LocalServer { config: read(path, &jvm.arguments)?, has_jvm: true });
-        } else if let Some(member) = member_with(&own, members) {
-            let config = read(&own, &jvm.arguments)?;
-            if is_of_ensemble(&config, member) {
-                found.push(LocalServer { config, has_jvm: true });
-            }
+        } else if is_of_member(&own, members) {
+            found.push(LocalServer { config: read(&own, &jvm.arguments)?, has_jvm: true });
         }
     }
 
@@ -65,16 +62,14 @@ fn is_same_server(one: &Path, other: &Path) -> bool {
         || data(one).is_some_and(|directory| Some(directory) == data(other))
 }
 
-/// Returns the member with the id that is in the data directory of `zoo_cfg`.
-fn member_with<'a>(zoo_cfg: &Path, members: &'a [EnsembleMember]) -> Option<&'a EnsembleMember> {
-    let id = config::directories_at(zoo_cfg).ok()?.server_id().ok()??;
-    members.iter().find(|member| member.id == id)
-}
+/// A server of another ensemble on this host can have a member's id, but not its port as well.
+fn is_of_member(zoo_cfg: &Path, members: &[EnsembleMember]) -> bool {
+    let Ok(config) = read(zoo_cfg, &[]) else { return false };
 
-/// A server of another ensemble on this host can have the same id, but not the same port.
-fn is_of_ensemble(config: &ZooConfig, member: &EnsembleMember) -> bool {
-    let port = member.quorum.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-    config.own_quorum_port() == port
+    members.iter().any(|member| {
+        let port = member.quorum.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        config.own_id() == Some(member.id) && config.own_quorum_port() == port
+    })
 }
 
 fn read(zoo_cfg: &Path, jvm_arguments: &[String]) -> Result<ZooConfig, Refusal> {

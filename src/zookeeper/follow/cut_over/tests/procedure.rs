@@ -60,8 +60,14 @@ fn a_jvm_is_found_by_its_data_directory_and_else_the_operator_is_asked() {
         replica.assert_refuses(&declining, refusal);
     }
 
+    // The settings of another ensemble are no reason to refuse.
+    let other = server_directory(2, "4");
+    let settings = other.path().join("zoo.cfg");
+    fs::write(&settings, fs::read_to_string(&settings).unwrap() + "ssl.crl=true\n").unwrap();
+
     let told = RefCell::new(String::new());
-    let agreeing = Options { confirm: Some(|_| Ok(true)), ..waiting() };
+    let jvms = vec![jvm("-Xmx1g", other.path())];
+    let agreeing = Options { jvms, confirm: Some(|_| Ok(true)), ..waiting() };
     run(&replica, &agreeing, &|line| told.borrow_mut().push_str(line)).unwrap();
     assert!(told.take().contains("nothing was compared"));
 }
