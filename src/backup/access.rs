@@ -6,6 +6,7 @@
 use super::catalog::{SNAPSHOTS, text_files};
 use super::ingest::writer::Writer;
 use super::model::manifest::Manifest;
+use super::model::writer::Attribution;
 use super::run::requests::forwarded::{CANCEL, DRILL, PRUNE, RUN};
 use super::strategy::parse_tasks;
 use crate::cluster::streams::RESTORE;
@@ -190,11 +191,23 @@ fn keeps_all(tree: &Tree, node: Ino) -> bool {
     tasks.iter().flatten().all(|task| task.strategy.keep.is_none())
 }
 
-/// Returns the host that wrote what the node's `backup` file reads as.
-fn latest_writer(tree: &Tree, node: Ino) -> Option<String> {
+/// Returns whether the observer has written what the node's `backup` file reads as.
+fn has_written_latest(tree: &Tree, node: Ino, observer: ObserverId<'_>) -> bool {
+    let Some(json) = latest_manifest(tree, node) else { return false };
+    let Ok(manifest) = Manifest::from_json(&json) else { return false };
+
+    // Its name may have passed to another host since.
+    let is_by_certificate = match Attribution::of(&json).certificate {
+        Some(number) => number == observer.key,
+        None => manifest.separate_writer() == Some(observer.name),
+    };
+    is_by_certificate || manifest.writer == Writer::name_of(tree, observer)
+}
+
+fn latest_manifest(tree: &Tree, node: Ino) -> Option<Vec<u8>> {
     let name = tree.stream_latest(tree.lookup(node, b"backup").ok()?)?;
     let file = tree.lookup(tree.lookup(node, SNAPSHOTS.as_bytes()).ok()?, &name).ok()?;
-    Some(Manifest::from_json(&text_files::content(tree, file).ok()?).ok()?.writer)
+    text_files::content(tree, file).ok()
 }
 
 /// Returns whether an observer whose root is squashed may do `action`: an ordinary user could, or
@@ -215,8 +228,7 @@ fn needs_no_root(
         NodeAction::ReadStream => {
             // A dump is usually created with mode 644, and root there can become any user.
             let is_own = |it: ObserverId<'_>| {
-                tree.manages_node(it, node)
-                    || latest_writer(tree, node) == Some(Writer::name_of(tree, it))
+                tree.manages_node(it, node) || has_written_latest(tree, node, it)
             };
             runs_node
                 || observer.is_none_or(is_own)

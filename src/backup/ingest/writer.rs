@@ -2,7 +2,7 @@
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::writer::{Attribution, name_with_certificate};
+use crate::backup::model::writer::Attribution;
 use crate::error::Error;
 use crate::tree::{ObserverId, Tree};
 
@@ -56,7 +56,7 @@ impl Writer {
     pub fn name_of(tree: &Tree, observer: ObserverId<'_>) -> String {
         match tree.has_own_name(observer) {
             true => observer.name.to_owned(),
-            false => name_with_certificate(observer.name, observer.key),
+            false => format!("{}#{:016x}", observer.name, observer.key),
         }
     }
 

@@ -1,7 +1,6 @@
 //! What identifies a host, whose name several hosts can have.
 
-use crate::cluster::health::observers::has_session;
-use crate::tree::{OBSERVER_PREFIX, Tree};
+use crate::tree::{SessionView, Tree};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,35 +17,40 @@ pub(crate) enum Identity {
 pub(crate) struct IdentifiedHost {
     pub name: String,
     pub identity: Identity,
-    /// Whether it has a session.
-    pub is_running: bool,
+    /// Its sessions, as a status shows them. It has none while it is down.
+    pub sessions: Vec<String>,
 }
 
 impl IdentifiedHost {
     /// Returns the replica or observer that runs backups as `name`, if there is one.
     pub fn named(tree: &Tree, name: &str) -> Option<IdentifiedHost> {
-        if !tree.is_replica_name(name) {
-            return Some(IdentifiedHost::observer(tree, name, tree.binding(name)?.key));
-        }
-
-        let is_running = tree.sessions().iter().any(|session| {
-            *session.host == *name.as_bytes() && !session.client.starts_with(OBSERVER_PREFIX)
-        });
-        Some(IdentifiedHost { name: name.to_owned(), identity: Identity::Replica, is_running })
+        let identity = match tree.is_replica_name(name) {
+            true => Identity::Replica,
+            false => Identity::Certificate(tree.binding(name)?.key),
+        };
+        Some(IdentifiedHost::new(tree, name, identity))
     }
 
     /// Returns the host of a snapshot that was made as `name`. Once the `certificate` of that time
     /// is out of use, this is the host that has the name now, as after a reinstallation.
     pub fn of_writer(tree: &Tree, name: &str, certificate: Option<u64>) -> Option<IdentifiedHost> {
-        let original = certificate.map(|number| IdentifiedHost::observer(tree, name, number));
-        original.filter(|host| host.is_running).or_else(|| IdentifiedHost::named(tree, name))
+        let original =
+            certificate.map(|it| IdentifiedHost::new(tree, name, Identity::Certificate(it)));
+        original.filter(IdentifiedHost::is_running).or_else(|| IdentifiedHost::named(tree, name))
     }
 
-    fn observer(tree: &Tree, name: &str, number: u64) -> IdentifiedHost {
-        IdentifiedHost {
-            name: name.to_owned(),
-            identity: Identity::Certificate(number),
-            is_running: has_session(tree, number),
-        }
+    pub fn is_running(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+
+    fn new(tree: &Tree, name: &str, identity: Identity) -> IdentifiedHost {
+        let is_own = |session: &SessionView| match tree.observer_of(session.session) {
+            Some(observer) => identity == Identity::Certificate(observer.key),
+            None => identity == Identity::Replica && *session.host == *name.as_bytes(),
+        };
+
+        let sessions = tree.sessions().into_iter().filter(is_own);
+        let sessions = sessions.map(|it| it.session.to_string()).collect();
+        IdentifiedHost { name: name.to_owned(), identity, sessions }
     }
 }

@@ -47,11 +47,6 @@ impl Attribution {
     }
 }
 
-/// Returns the name of a writer whose plain `name` stands for another host.
-pub(crate) fn name_with_certificate(name: &str, certificate: u64) -> String {
-    format!("{name}#{certificate:016x}")
-}
-
 /// Returns whether `series` is that of an outsider.
 pub(crate) fn is_outsider_series(series: &str) -> bool {
     series.starts_with(OUTSIDER_PREFIX) && !series.contains(' ')

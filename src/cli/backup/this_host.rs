@@ -171,17 +171,15 @@ fn presence(selected: &Daemon, host: &IdentifiedHost) -> Presence {
     local.retain(|status| status.name == host.name);
     let may_be_it = |status: &Status| match host.identity {
         Identity::Replica => !status.is_of_observer(),
-        // The certificate of another user's mount cannot be read.
         Identity::Certificate(_) => {
             status.is_of_observer()
-                && Daemon::of_observer(status.clone())
-                    .map_or(true, |daemon| identity(&daemon) == host.identity)
+                && status.session.as_ref().is_none_or(|it| host.sessions.contains(it))
         }
     };
 
     if local.iter().any(may_be_it) {
         Presence::Here
-    } else if host.is_running || !local.is_empty() {
+    } else if host.is_running() || !local.is_empty() {
         Presence::Elsewhere
     } else {
         Presence::Unknown

@@ -5,7 +5,7 @@ use crate::backup::catalog::{Catalog, deliveries};
 use crate::backup::model::delivery::{Delivery, evidence_of_failures, evidence_of_recoveries};
 use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::rank::Group;
-use crate::backup::model::writer::{Attribution, is_outsider_series, name_with_certificate};
+use crate::backup::model::writer::{Attribution, is_outsider_series};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{Keep, RESTIC, STREAM};
 use crate::error::Error;
@@ -92,8 +92,9 @@ fn group_of(manifest: &Manifest, attribution: Attribution, trusted: &TrustedHost
         return group;
     }
 
-    if let Some(number) = attribution.certificate.filter(|_| attribution.shares_name) {
-        group.writer = Some(name_with_certificate(&manifest.writer, number));
+    // They share one group, because jobs that each enroll anew would otherwise never be pruned.
+    if attribution.shares_name {
+        group.writer = Some(format!("{} (other hosts)", manifest.writer));
     }
     group
 }

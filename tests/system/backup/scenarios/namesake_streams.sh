@@ -15,6 +15,14 @@ soon grep west $nodes/shared/backup
 never prints outsider backup list shared
 never prints 'not backed up' on west keepfs status
 
+# Jobs that each enroll anew are pruned.
+for job in job1 job2 job3; do
+    machine $job db1.east.test
+    stream $job shared
+    retire $job
+done
+equal "$(kept shared)" 2
+
 echo east >east.srv/app/f
 on east sh -c 'tar -C / -c srv/app >east/backup/node/files/backup'
 fails_with --allow-other-host on west keepfs backup restore files:/srv/app /srv/app --in-place
@@ -30,3 +38,9 @@ equal "$(kept shared)" 2
 machine new db1.east.test
 stream new single
 equal "$(kept single)" 1
+
+# Under root squashing, a host still reads its own stream after another has taken its name.
+machine owner db1.north.test --backups
+chmod 644 $nodes/single/backup
+setfattr -n user.keepfs.root_squash -v 1 o
+soon on new grep new new/backup/node/single/backup

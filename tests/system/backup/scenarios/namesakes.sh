@@ -37,6 +37,14 @@ retire twin
 on east "${restore[@]}" --cluster "$fleet" --state east.client
 on east keepfs backup run db1 --cluster "$fleet" --state east.client
 
+# The same holds for a user who cannot read the mount's certificate.
+machine west db1.west.test
+mkdir -m 777 clients
+as_user=(setpriv --reuid 1000 keepfs backup run db1 --cluster "$fleet" --state)
+on east "${as_user[@]}" clients/east
+fails_with --name on west "${as_user[@]}" clients/west
+retire west
+
 # Without a daemon, only a host that runs elsewhere or has another domain is known to be another.
 fails_with 'also named db1' without_daemon db1.east.test west "${restore[@]}"
 retire east
