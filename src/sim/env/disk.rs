@@ -187,6 +187,11 @@ impl Disk {
         true
     }
 
+    /// Returns whether the write in progress has more to do than to send messages.
+    pub fn needs_sync(&self) -> bool {
+        self.writing.iter().any(changes_log)
+    }
+
     /// Completes the write in progress. Returns its jobs, and whether another write has started.
     pub fn finish_write(&mut self) -> (Vec<Persist>, bool) {
         let done = std::mem::take(&mut self.writing);

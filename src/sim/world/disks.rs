@@ -37,7 +37,12 @@ impl World {
     fn begin_write(&mut self, host: usize) {
         let slow = if self.rng.chance(20) { 100 } else { 1 };
         let usual = slow * self.rng.between(100 * MICROSECOND, 2 * MILLISECOND);
-        let extra = self.disk_fault(host).map_or(0, |fault| match fault.symptom {
+
+        // Jobs that only send messages need no sync. Trials of safety delay them all the same, but
+        // those of progress must not: answers to pre-votes would keep every disk busy for ever.
+        let is_exempt = self.bandwidth.is_some() && !self.hosts[host].disk.needs_sync();
+        let fault = self.disk_fault(host).filter(|_| !is_exempt);
+        let extra = fault.map_or(0, |fault| match fault.symptom {
             Symptom::Hung => fault.until - self.now,
             Symptom::Slow(delay) => delay,
             Symptom::Failing => 0,
