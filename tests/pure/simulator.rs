@@ -182,6 +182,8 @@ fn clusters_survive_a_new_seed() {
 
 /// The rules on which progress rests. Without them, the code behaves as in 0.1.8.
 const OF_PROGRESS: [Rule; 2] = [Rule::ElectionsWaitForDisks, Rule::SessionsOutwaitCommits];
+/// The rules that the seeds of CI do not miss. A unit test takes each out in a fixed schedule.
+const WITH_FIXED_SCHEDULE: [Rule; 1] = [Rule::ResumeKeepsTimeout];
 
 /// E11
 #[test]
@@ -214,7 +216,10 @@ fn progress_ends_when_one_of_its_rules_is_taken_out() {
 fn every_rule_is_missed_when_it_is_taken_out() {
     let caught = Mutex::new(Vec::new());
 
-    in_parallel(Rule::ALL.iter().filter(|rule| !OF_PROGRESS.contains(rule)), |rule| {
+    let is_tested_here =
+        |it: &&Rule| !OF_PROGRESS.contains(it) && !WITH_FIXED_SCHEDULE.contains(it);
+
+    in_parallel(Rule::ALL.iter().filter(is_tested_here), |rule| {
         let violation = |seed| {
             let violations = rule.without(|| run_trial(seed, false)).violations;
             Some((seed, violations.into_iter().next()?))

@@ -5,6 +5,7 @@ use crate::cluster::Failure;
 use crate::tree::SessionId;
 use crate::tree::znodes::tests::fixture::{self, Fixture};
 use crate::tree::znodes::{Attendance, ZnodeCommand};
+use crate::util::rules::Rule;
 use crate::zookeeper::gateway::{ConnectionId, Context, Gateway, TICK};
 use crate::zookeeper::settings::Settings;
 use std::time::Duration;
@@ -191,27 +192,42 @@ fn a_resumed_session_lasts_for_a_pulse_and_its_timeout() {
     assert!(!host.is_alive(session));
 }
 
-#[test]
-fn a_resume_at_a_server_with_other_settings_can_only_lengthen_the_timeout() {
+/// Returns a session of 10 s that was resumed at a server which grants `seconds`.
+fn resume_at_server_granting(seconds: u64) -> (Host, SessionId) {
     let granting = |seconds| {
         let min_session_timeout = Duration::from_secs(seconds);
         Gateway::new(Settings { min_session_timeout, ..Settings::default() }, None, CONNECTIONS_MAX)
     };
 
-    for (other, lasts) in [(4, 11_400), (20, 21_900)] {
-        let mut host = Host::new();
-        host.gateway = granting(10);
-        let (_, session) = host.open();
+    let mut host = Host::new();
+    host.gateway = granting(10);
+    let (_, session) = host.open();
 
-        host.gateway = granting(other);
-        let late = host.greet(session, 0);
-        host.finish_handshake(late);
+    host.gateway = granting(seconds);
+    let late = host.greet(session, 0);
+    host.finish_handshake(late);
+    (host, session)
+}
+
+#[test]
+fn a_resume_at_a_server_with_other_settings_can_only_lengthen_the_timeout() {
+    for (other, lasts) in [(4, 11_400), (20, 21_900)] {
+        let (mut host, session) = resume_at_server_granting(other);
 
         host.wait(lasts);
         assert!(host.is_alive(session), "{other}");
         host.wait(300);
         assert!(!host.is_alive(session), "{other}");
     }
+}
+
+/// The simulator's seeds rarely meet this schedule.
+#[test]
+fn without_its_rule_a_resume_lets_the_session_expire_early() {
+    let (mut host, session) = Rule::ResumeKeepsTimeout.without(|| resume_at_server_granting(4));
+
+    host.wait(9_000);
+    assert!(!host.is_alive(session));
 }
 
 #[test]
