@@ -2,7 +2,7 @@
 //!
 //! One address that confirms the cluster is enough. If none answers, the replica continues in its
 //! stored cluster, because all replicas may be starting at once. A quorum may depend on this start,
-//! so it hardly waits for known members. If one of them contradicts later, the replica stops.
+//! so it hardly waits for known members. If they contradict later, the replica stops.
 
 use crate::disk::Identity;
 use crate::error::Error;
@@ -63,18 +63,24 @@ pub(super) fn check(
 impl Inquiry {
     fn await_members(self) -> Result<Option<Inquiry>, Error> {
         let deadline = Instant::now() + MEMBER_WAIT;
-        let mut conflict = None;
-
-        while let Ok(answer) = self.answers.recv_deadline(deadline) {
-            match self.judge(&answer) {
-                Some(Ok(())) => return Ok(None),
-                Some(Err(error)) => conflict = Some(error),
-                None => {}
-            }
-        }
+        let mut early = std::iter::from_fn(|| self.answers.recv_deadline(deadline).ok());
+        let Some(first) = early.find_map(|answer| self.judge(&answer)) else {
+            return Ok(Some(self));
+        };
 
         // A service manager must not try again, or it would succeed as soon as that host is down.
-        conflict.map_or(Ok(Some(self)), |error| Err(Error::Refused(with_remedy(&error))))
+        self.conclude(first).map(|()| None).map_err(Error::Refused)
+    }
+
+    /// Returns the verdict after the `first` answer that names a cluster. If that is another one,
+    /// waits for all other answers, of which one may still confirm this one.
+    fn conclude(&self, first: Result<(), Error>) -> Result<(), String> {
+        let Err(conflict) = first else { return Ok(()) };
+
+        match self.answers.iter().any(|answer| matches!(self.judge(&answer), Some(Ok(())))) {
+            true => Ok(()),
+            false => Err(format!("{conflict}. To stay in this one, start without `join`")),
+        }
     }
 
     fn await_strangers(self) -> Result<(), Error> {
@@ -96,12 +102,14 @@ impl Inquiry {
         Ok(())
     }
 
-    /// Stops the replica if the first of the late answers names another cluster.
+    /// Stops the replica if the late answers name only other clusters.
     pub(super) fn finish_in_background(self, shared: Weak<Shared>) {
         let finish = move || {
-            let verdict = self.answers.iter().find_map(|answer| self.judge(&answer));
-            if let (Some(Err(error)), Some(shared)) = (verdict, shared.upgrade()) {
-                shared.fail_as_rejected(with_remedy(&error));
+            let first = self.answers.iter().find_map(|answer| self.judge(&answer));
+            if let Some(Err(conflict)) = first.map(|first| self.conclude(first))
+                && let Some(shared) = shared.upgrade()
+            {
+                shared.fail_as_rejected(conflict);
             }
         };
 
@@ -124,10 +132,6 @@ impl Inquiry {
         );
         Some(Err(Error::DataDirectory { path: self.data.clone(), problem }))
     }
-}
-
-fn with_remedy(conflict: &Error) -> String {
-    format!("{conflict}. To stay in this one, start without `join`")
 }
 
 fn given_addresses(config: &NodeConfig, identity: &Identity) -> Vec<String> {
