@@ -298,7 +298,7 @@ pub fn sample() -> String {
 
 /// Returns this host's name up to the first dot, or `keepfs` if it has none.
 pub fn host_name() -> String {
-    match crate::util::host_names::own_name().split('.').next() {
+    match crate::util::machine::full_name().split('.').next() {
         Some(name) if !name.is_empty() && name != "(none)" => name.to_owned(),
         _ => "keepfs".to_owned(),
     }

@@ -11,6 +11,7 @@ pub(crate) mod executable;
 pub mod fsync;
 pub(crate) mod host_names;
 pub(crate) mod input;
+pub(crate) mod machine;
 pub mod mailbox;
 pub(crate) mod memory;
 pub(crate) mod moment;

@@ -86,7 +86,7 @@ impl RestListener {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let local = self.port.socket().local_addr().expect("a listening socket has an address");
         if local.ip().is_unspecified() {
-            format!("{scheme}://{}:{}", crate::util::host_names::own_name(), local.port())
+            format!("{scheme}://{}:{}", crate::util::machine::full_name(), local.port())
         } else {
             format!("{scheme}://{local}")
         }

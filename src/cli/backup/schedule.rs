@@ -1,5 +1,6 @@
 //! `keepfs backup schedule`: registers a backup node, and adds a task to its `strategy`.
 
+use super::this_host;
 use crate::admin::{Daemon, Verb, find_mount};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{self, Strategy};
@@ -77,7 +78,7 @@ impl From<ScheduleError> for Error {
 
 pub fn run(daemon: &Daemon, site: &TargetArgs, args: &Args, json: bool) -> Result<bool, Error> {
     let line = args.strategy_line()?;
-    let Host { name: host, backup } = Host::find(daemon, site)?;
+    let Host { name: host, backup } = Host::find(daemon, site, args.node.as_deref())?;
     let parse = |text: &[u8]| -> Result<Vec<Task>, strategy::Fault> {
         let find = |name: &str| fs::read(backup.join("strategy").join(name)).ok();
         strategy::parse_tasks(text, &find).into_iter().collect()
@@ -117,7 +118,7 @@ struct Host {
 }
 
 impl Host {
-    fn find(daemon: &Daemon, site: &TargetArgs) -> Result<Host, Error> {
+    fn find(daemon: &Daemon, site: &TargetArgs, node: Option<&str>) -> Result<Host, Error> {
         let Daemon::Remote(_, certificate) = daemon else {
             let name = daemon.request::<Status>(Verb::Status, Value::Null)?.name;
             let mount = at::mount_of(daemon)?;
@@ -139,8 +140,11 @@ impl Host {
         if at::is_missing(&binding) {
             return Err(ScheduleError::NoAgent.into());
         }
+
         let bound = fs::read(binding).ok().and_then(|text| Binding::parse(&text));
-        if bound.is_some_and(|bound| bound.key != certificate.number()) {
+        if bound.is_some_and(|bound| bound.key != certificate.number())
+            && !this_host::runs(daemon, node.unwrap_or(&name))
+        {
             return Err(ScheduleError::NameTaken { name }.into());
         }
 

@@ -5,7 +5,7 @@ use crate::backup::model::identity::{IdentifiedHost, Identity};
 use crate::backup::restore::{SavedFiles, SourceHost};
 use crate::cluster::Status;
 use crate::error::Error;
-use crate::util::host_names;
+use crate::util::machine;
 use serde_json::{Value, json};
 
 /// Returns the status of each replica and mount on this host that answers.
@@ -23,13 +23,20 @@ pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> 
     let Some(host) = node_host(daemon, node) else { return Ok(()) };
     let IdentifiedHost { name, .. } = &host;
 
-    if *name != certificate.subject().name || presence(daemon, &host) != Presence::Elsewhere {
+    if *name != certificate.subject().name
+        || matches!(presence(daemon, &host), Presence::Here | Presence::Unknown)
+    {
         return Ok(());
     }
     Err(Error::Other(format!(
         "the node {node} backs up another host that is also named {name}: enroll this host with \
          another --name, or add --allow-other-host to back up the other one"
     )))
+}
+
+/// Returns whether one of this host's daemons is known to run `node`.
+pub(super) fn runs(daemon: &Daemon, node: &str) -> bool {
+    node_host(daemon, node).is_some_and(|host| presence(daemon, &host) == Presence::Here)
 }
 
 /// Returns the host that runs `node`. A daemon of an earlier release cannot tell.
@@ -93,7 +100,7 @@ impl Host {
     }
 
     fn differs_from_restic(&self, stated: &str) -> Option<String> {
-        let own = host_names::own_name();
+        let own = machine::full_name();
 
         match compare_names(stated, &own) {
             Likeness::Same => None,
@@ -114,16 +121,25 @@ impl Host {
         }
 
         let host = identified.filter(|host| host.name == name)?;
+        let own = machine::full_name();
+        let scope = files.scope.as_ref();
+        let saved = scope.and_then(|scope| scope.hostname.as_deref());
+        let likeness = saved.map(|saved| compare_names(saved, &own));
+
+        // Hosts from one template can share a machine id, so the names must agree too.
+        let is_same_machine = likeness == Some(Likeness::Same)
+            && scope.is_some_and(|scope| scope.machine.is_some() && scope.machine == machine::id());
+
         match presence(daemon, &host) {
             Presence::Here => None,
-            Presence::Elsewhere => {
+            Presence::Superseded if is_same_machine => None,
+            Presence::Elsewhere | Presence::Superseded => {
                 Some(format!("the files are those of another host that is also named {name}"))
             }
-            Presence::Unknown => {
-                let saved = files.scope.as_ref()?.hostname.as_ref()?;
-                let own = host_names::own_name();
-                (compare_names(saved, &own) == Likeness::OtherDomain).then(|| sentence(saved, &own))
+            Presence::Unknown if likeness == Some(Likeness::OtherDomain) => {
+                saved.map(|saved| sentence(saved, &own))
             }
+            Presence::Unknown => None,
         }
     }
 }
@@ -157,6 +173,8 @@ fn this_host(daemon: &Daemon) -> Result<Host, Error> {
 enum Presence {
     Here,
     Elsewhere,
+    /// It runs nowhere, and another daemon runs here under its name.
+    Superseded,
     /// It runs nowhere, and nothing runs here under its name. This may be it, with keepfs stopped.
     Unknown,
 }
@@ -179,8 +197,10 @@ fn presence(selected: &Daemon, host: &IdentifiedHost) -> Presence {
 
     if local.iter().any(may_be_it) {
         Presence::Here
-    } else if host.is_running() || !local.is_empty() {
+    } else if host.is_running() {
         Presence::Elsewhere
+    } else if !local.is_empty() {
+        Presence::Superseded
     } else {
         Presence::Unknown
     }

@@ -99,12 +99,6 @@ pub(crate) fn refresh(addresses: &[String]) {
     }
 }
 
-/// Returns this host's name as the kernel has it, with or without a domain.
-pub(crate) fn own_name() -> String {
-    let text = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    text.trim().to_owned()
-}
-
 /// Returns the addresses of `HOST:PORT`. They are the known ones if the resolver is slow or fails.
 pub(crate) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let lookup = Lookup::start(address)?;

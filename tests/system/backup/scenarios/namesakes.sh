@@ -4,6 +4,8 @@ restore=(keepfs backup restore db1:/srv/app --in-place)
 schedule=(keepfs backup schedule /srv/app)
 is_refused() { on "$1" keepfs status | grep -q 'this host is not backed up.*--name'; }
 
+printf '%032x\n' 1 >id
+mount --bind id /etc/machine-id
 machine east db1.east.test --backups
 echo east >east.srv/app/f
 on east "${schedule[@]}"
@@ -36,6 +38,10 @@ retire twin
 # A second certificate on the same machine is no other host.
 on east "${restore[@]}" --cluster "$fleet" --state east.client
 on east keepfs backup run db1 --cluster "$fleet" --state east.client
+on east keepfs mount --state second.data "$fleet" "$work/second" >second.log 2>&1 &
+soon grep -x ready second.log
+on east "${schedule[@]}" --at second
+on east keepfs stop second
 
 # The same holds for a user who cannot read the mount's certificate.
 machine west db1.west.test
@@ -50,6 +56,16 @@ fails_with 'also named db1' without_daemon db1.east.test west "${restore[@]}"
 retire east
 soon without_daemon db1.east.test east "${restore[@]}"
 fails_with 'but this is db1.west.test' without_daemon db1.west.test west "${restore[@]}"
+
+# While the first is down, a mount with another certificate is on its machine only with its id.
+machine again db1.east.test
+on again "${restore[@]}"
+retire again
+machine copy db1.east.test
+printf '%032x\n' 7 >other-id
+on copy mount --bind other-id /etc/machine-id
+fails_with --allow-other-host on copy "${restore[@]}"
+retire copy
 
 # A renamed host keeps its certificate.
 machine east renamed.test --backups
