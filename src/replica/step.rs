@@ -217,7 +217,9 @@ impl Replica {
             return ::log::debug!("ignoring entries from replica {from}: the disk has stalled");
         }
 
-        if late_votes::is_old_pre_vote(&self.ctx.raw.raft, &message) {
+        if late_votes::is_old_pre_vote(&self.ctx.raw.raft, &message)
+            || late_votes::is_early_pre_vote(self.persistence.term_is_durable(), &message)
+        {
             return;
         }
 

@@ -63,3 +63,11 @@ pub(crate) fn is_old_pre_vote<S: Storage>(raft: &Raft<S>, message: &Message) -> 
         && message.term <= raft.term
         && Rule::ElectionsWaitForDisks.holds()
 }
+
+/// Returns whether the message asks for a pre-vote while this replica's vote is not durable. That
+/// vote may yet elect a leader, whom the candidate that has lost would depose with a grant.
+pub(crate) fn is_early_pre_vote(term_is_durable: bool, message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgRequestPreVote
+        && !term_is_durable
+        && Rule::ElectionsWaitForDisks.holds()
+}
