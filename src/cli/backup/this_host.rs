@@ -121,26 +121,26 @@ impl Host {
         }
 
         let host = identified.filter(|host| host.name == name)?;
-        let own = machine::full_name();
-        let scope = files.scope.as_ref();
-        let saved = scope.and_then(|scope| scope.hostname.as_deref());
-        let likeness = saved.map(|saved| compare_names(saved, &own));
-
-        // Hosts from one template can share a machine id, so the names must agree too.
-        let is_same_machine = likeness == Some(Likeness::Same)
-            && scope.is_some_and(|scope| scope.machine.is_some() && scope.machine == machine::id());
-
-        match presence(daemon, &host) {
-            Presence::Here => None,
-            Presence::Superseded if is_same_machine => None,
-            Presence::Elsewhere | Presence::Superseded => {
-                Some(format!("the files are those of another host that is also named {name}"))
-            }
-            Presence::Unknown if likeness == Some(Likeness::OtherDomain) => {
-                saved.map(|saved| sentence(saved, &own))
-            }
-            Presence::Unknown => None,
+        let namesake = format!("the files are those of another host that is also named {name}");
+        let presence = presence(daemon, &host);
+        match presence {
+            Presence::Here => return None,
+            Presence::Elsewhere => return Some(namesake),
+            Presence::Superseded | Presence::Unknown => {}
         }
+
+        // It is down, so only what the snapshot has recorded can show that it is another machine.
+        let scope = files.scope.as_ref()?;
+        let saved = scope.hostname.as_deref()?;
+        let own = machine::full_name();
+        if compare_names(saved, &own) == Likeness::OtherDomain {
+            return Some(sentence(saved, &own));
+        }
+
+        // A reinstalled host has a new id too, and may restore before it mounts the tree.
+        let has_other_id =
+            scope.machine.zip(machine::id()).is_some_and(|(saved, own)| saved != own);
+        (presence == Presence::Superseded && has_other_id).then_some(namesake)
     }
 }
 

@@ -18,6 +18,11 @@ cp -p key second-key
 first key
 second "${join[@]}"
 soon sh -c "keepfs member list --at first.data | grep 'second.*voter'"
+# With three voters, the refusal of one does not stop a replica by itself.
+(serve third 7013 --key key "${join[@]}" >third.log 2>&1) &
+pid[third]=$!
+soon sh -c "keepfs member list --at first.data | grep 'third.*voter'"
+end third
 end second
 
 # A peer that confirms the cluster, hangs or is down.
