@@ -12,7 +12,7 @@ use crate::disk::permissions;
 use crate::error::Error;
 use crate::peers::identity::{MountCertificate, Token};
 use crate::peers::redeem_mount;
-use crate::util::{host_names, machine};
+use crate::util::host_names;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -146,11 +146,15 @@ impl State {
     /// Returns whether `certificate` belongs to another machine. It belongs to the first that asks
     /// and has a machine id.
     pub(crate) fn is_of_other_machine(&self, certificate: &MountCertificate) -> bool {
-        let Some(machine_id) = machine::id() else { return false };
+        let machine_id = fs::read("/etc/machine-id").unwrap_or_default();
+        let Ok(machine_id) = hex::decode(machine_id.trim_ascii()) else { return false };
+        if machine_id.is_empty() {
+            return false;
+        }
 
         let path = self.path.join("machine");
         let number = format!("{:016x} ", certificate.number());
-        let own = format!("{number}{machine_id:016x}\n");
+        let own = format!("{number}{:016x}\n", xxh3_64(&machine_id));
         if let Some(recorded) = fs::read_to_string(&path).ok().filter(|it| it.starts_with(&number))
         {
             return recorded != own;

@@ -48,12 +48,6 @@ pub(crate) struct Scope {
     /// Releases up to 0.1.7 do not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placeholders: Vec<PathBuf>,
-    /// The full name of the machine. Releases up to 0.1.8 record neither it nor `machine`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hostname: Option<String>,
-    /// A hash of its machine id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub machine: Option<u64>,
 }
 
 impl Scope {

@@ -48,7 +48,7 @@ mod target_time;
 
 pub(crate) use compare::{ChangeKind, CompareEvent, Difference, Pair, compare};
 pub(crate) use destination::{check_outside_daemons, check_unused};
-pub(crate) use details::{Details, SavedFiles, SourceHost, Wanted};
+pub(crate) use details::{Details, SourceHost, Wanted};
 pub(crate) use diff::DiffHeader;
 pub(crate) use dumps::Dump;
 pub(crate) use in_place::InPlace;

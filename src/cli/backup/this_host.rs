@@ -2,7 +2,7 @@
 
 use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
-use crate::backup::restore::{SavedFiles, SourceHost};
+use crate::backup::restore::SourceHost;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::machine;
@@ -23,9 +23,7 @@ pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> 
     let Some(host) = node_host(daemon, node) else { return Ok(()) };
     let IdentifiedHost { name, .. } = &host;
 
-    if *name != certificate.subject().name
-        || matches!(presence(daemon, &host), Presence::Here | Presence::Unknown)
-    {
+    if *name != certificate.subject().name || !runs_elsewhere(daemon, &host) {
         return Ok(());
     }
     Err(Error::Other(format!(
@@ -36,7 +34,7 @@ pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> 
 
 /// Returns whether one of this host's daemons is known to run `node`.
 pub(super) fn runs(daemon: &Daemon, node: &str) -> bool {
-    node_host(daemon, node).is_some_and(|host| presence(daemon, &host) == Presence::Here)
+    node_host(daemon, node).is_some_and(|host| runs_here(daemon, &host))
 }
 
 /// Returns the host that runs `node`. A daemon of an earlier release cannot tell.
@@ -55,13 +53,13 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
     for source in &details.sources {
         let mismatch = match &source.host {
             SourceHost::Named(name) => {
-                here.differs_from_writer(daemon, name, source.identified.clone(), source)
+                here.differs_from_writer(daemon, name, source.identified.as_ref())
             }
             SourceHost::Hostname(name) => here.differs_from_restic(name),
             SourceHost::Unrecorded { writer } => {
                 let name = unrecorded_host(daemon, header, &here, writer)?;
                 let identified = node_host(daemon, &header.manifest.host);
-                here.differs_from_writer(daemon, &name, identified, source)
+                here.differs_from_writer(daemon, &name, identified.as_ref())
             }
         };
         if mismatch.is_some() {
@@ -109,38 +107,20 @@ impl Host {
         }
     }
 
+    /// `identified` is the host that `name` stands for, if the daemon can tell.
     fn differs_from_writer(
         &self,
         daemon: &Daemon,
         name: &str,
-        identified: Option<IdentifiedHost>,
-        files: &SavedFiles,
+        identified: Option<&IdentifiedHost>,
     ) -> Option<String> {
         if name != self.name {
             return self.differs_from(name);
         }
 
-        let host = identified.filter(|host| host.name == name)?;
-        let namesake = format!("the files are those of another host that is also named {name}");
-        let presence = presence(daemon, &host);
-        match presence {
-            Presence::Here => return None,
-            Presence::Elsewhere => return Some(namesake),
-            Presence::Superseded | Presence::Unknown => {}
-        }
-
-        // It is down, so only what the snapshot has recorded can show that it is another machine.
-        let scope = files.scope.as_ref()?;
-        let saved = scope.hostname.as_deref()?;
-        let own = machine::full_name();
-        if compare_names(saved, &own) == Likeness::OtherDomain {
-            return Some(sentence(saved, &own));
-        }
-
-        // A reinstalled host has a new id too, and may restore before it mounts the tree.
-        let has_other_id =
-            scope.machine.zip(machine::id()).is_some_and(|(saved, own)| saved != own);
-        (presence == Presence::Superseded && has_other_id).then_some(namesake)
+        identified
+            .filter(|host| host.name == name && runs_elsewhere(daemon, host))
+            .map(|_| format!("the files are those of another host that is also named {name}"))
     }
 }
 
@@ -168,25 +148,13 @@ fn this_host(daemon: &Daemon) -> Result<Host, Error> {
     })
 }
 
-/// Where a host is that has the name of this one.
-#[derive(PartialEq)]
-enum Presence {
-    Here,
-    Elsewhere,
-    /// It runs nowhere, and another daemon runs here under its name.
-    Superseded,
-    /// It runs nowhere, and nothing runs here under its name. This may be it, with keepfs stopped.
-    Unknown,
+/// Nothing is known of a host that is down: it may be this one, with its daemon stopped.
+fn runs_elsewhere(selected: &Daemon, host: &IdentifiedHost) -> bool {
+    host.is_running() && !runs_here(selected, host)
 }
 
 /// One machine can have several certificates of one name, so all of its daemons count.
-fn presence(selected: &Daemon, host: &IdentifiedHost) -> Presence {
-    if identity(selected) == host.identity {
-        return Presence::Here;
-    }
-
-    let mut local = local_daemons(selected);
-    local.retain(|status| status.name == host.name);
+fn runs_here(selected: &Daemon, host: &IdentifiedHost) -> bool {
     let may_be_it = |status: &Status| match host.identity {
         Identity::Replica => !status.is_of_observer(),
         Identity::Certificate(_) => {
@@ -195,15 +163,8 @@ fn presence(selected: &Daemon, host: &IdentifiedHost) -> Presence {
         }
     };
 
-    if local.iter().any(may_be_it) {
-        Presence::Here
-    } else if host.is_running() {
-        Presence::Elsewhere
-    } else if !local.is_empty() {
-        Presence::Superseded
-    } else {
-        Presence::Unknown
-    }
+    identity(selected) == host.identity
+        || local_daemons(selected).iter().any(|it| it.name == host.name && may_be_it(it))
 }
 
 fn identity(daemon: &Daemon) -> Identity {

@@ -90,8 +90,6 @@ pub(crate) fn scope(selection: &Selection, progress: &ProgressTracker) -> Option
         other_filesystems: notes.mounts_left_out.iter().map(lossy).collect(),
         placeholders: notes.placeholders.iter().map(lossy).collect(),
         emptied: selection.named.iter().filter(|it| notes.is_barred(it)).map(lossy).collect(),
-        hostname: Some(crate::util::machine::full_name()),
-        machine: crate::util::machine::id(),
     };
 
     let without_reserved = scope.left_out.len();

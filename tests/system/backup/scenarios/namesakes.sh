@@ -4,8 +4,6 @@ restore=(keepfs backup restore db1:/srv/app --in-place)
 schedule=(keepfs backup schedule /srv/app)
 is_refused() { on "$1" keepfs status | grep -q 'this host is not backed up.*--name'; }
 
-printf '%032x\n' 1 >id
-mount --bind id /etc/machine-id
 machine east db1.east.test --backups
 echo east >east.srv/app/f
 on east "${schedule[@]}"
@@ -51,31 +49,20 @@ on east "${as_user[@]}" clients/east
 fails_with --name on west "${as_user[@]}" clients/west
 retire west
 
-# Without a daemon, only a host that runs elsewhere or has another domain is known to be another.
+# A host without a daemon is another one while the first runs, and may be that one afterward.
 fails_with 'also named db1' without_daemon db1.east.test west "${restore[@]}"
 retire east
 soon without_daemon db1.east.test east "${restore[@]}"
-fails_with 'but this is db1.west.test' without_daemon db1.west.test west "${restore[@]}"
-
-# While the first is down, a mount with another certificate is on its machine only with its id.
-machine again db1.east.test
-on again "${restore[@]}"
-retire again
-machine copy db1.east.test
-printf '%032x\n' 7 >other-id
-on copy mount --bind other-id /etc/machine-id
-fails_with --allow-other-host on copy "${restore[@]}"
-retire copy
 
 # A renamed host keeps its certificate.
 machine east renamed.test --backups
 on east "${restore[@]}"
 soon on east keepfs backup run db1
-retire east
 
-# A reinstalled host gets the name once the operator says so.
+# A reinstalled host gets the name once the operator says so, even if the old one has just died.
 machine new db1.north.test --backups
 is_refused new
+kill -KILL "${pid[east]}"
 rm o/backup/strategy/.observer-db1
 soon not is_refused new
 on new "${restore[@]}"
