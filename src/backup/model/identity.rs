@@ -19,6 +19,8 @@ pub(crate) struct IdentifiedHost {
     pub identity: Identity,
     /// Its sessions, as a status shows them. It has none while it is down.
     pub sessions: Vec<String>,
+    /// The longest timeout among them.
+    pub timeout_ms: u32,
 }
 
 impl IdentifiedHost {
@@ -43,14 +45,18 @@ impl IdentifiedHost {
         !self.sessions.is_empty()
     }
 
-    fn new(tree: &Tree, name: &str, identity: Identity) -> IdentifiedHost {
+    pub fn new(tree: &Tree, name: &str, identity: Identity) -> IdentifiedHost {
         let is_own = |session: &SessionView| match tree.observer_of(session.session) {
             Some(observer) => identity == Identity::Certificate(observer.key),
             None => identity == Identity::Replica && *session.host == *name.as_bytes(),
         };
 
-        let sessions = tree.sessions().into_iter().filter(is_own);
-        let sessions = sessions.map(|it| it.session.to_string()).collect();
-        IdentifiedHost { name: name.to_owned(), identity, sessions }
+        let sessions = Vec::from_iter(tree.sessions().into_iter().filter(is_own));
+        IdentifiedHost {
+            name: name.to_owned(),
+            identity,
+            sessions: sessions.iter().map(|it| it.session.to_string()).collect(),
+            timeout_ms: sessions.iter().map(|it| it.timeout_ms).max().unwrap_or(0),
+        }
     }
 }

@@ -111,12 +111,9 @@ impl Details {
     /// Looks up which host each source's name stands for.
     pub fn identify_hosts(&mut self, tree: &Tree) {
         for source in &mut self.sources {
-            let SourceHost::Named(name) = &source.host else { continue };
-
-            // An operator who has given the name to another observer has given it the paths too.
-            let follows_name = source.scope.is_some() && !tree.is_replica_name(name);
-            let certificate = source.certificate.filter(|_| !follows_name);
-            source.identified = IdentifiedHost::of_writer(tree, name, certificate);
+            if let SourceHost::Named(name) = &source.host {
+                source.identified = IdentifiedHost::of_writer(tree, name, source.certificate);
+            }
         }
     }
 

@@ -3,10 +3,18 @@
 use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
 use crate::backup::restore::SourceHost;
+use crate::cli::print_error;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::machine;
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// How long after its timeout a session may still exist.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
+/// The longest wait for the session of a crashed mount.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the status of each replica and mount on this host that answers.
 pub(super) fn local_daemons(selected: &Daemon) -> Vec<Status> {
@@ -50,16 +58,17 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
         return Ok(here.differs_from(&source));
     };
 
+    let node = &header.manifest.host;
     for source in &details.sources {
         let mismatch = match &source.host {
             SourceHost::Named(name) => {
-                here.differs_from_writer(daemon, name, source.identified.as_ref())
+                here.differs_from_writer(daemon, node, name, source.identified.as_ref())
             }
             SourceHost::Hostname(name) => here.differs_from_restic(name),
             SourceHost::Unrecorded { writer } => {
                 let name = unrecorded_host(daemon, header, &here, writer)?;
-                let identified = node_host(daemon, &header.manifest.host);
-                here.differs_from_writer(daemon, &name, identified.as_ref())
+                let identified = node_host(daemon, node);
+                here.differs_from_writer(daemon, node, &name, identified.as_ref())
             }
         };
         if mismatch.is_some() {
@@ -111,6 +120,7 @@ impl Host {
     fn differs_from_writer(
         &self,
         daemon: &Daemon,
+        node: &str,
         name: &str,
         identified: Option<&IdentifiedHost>,
     ) -> Option<String> {
@@ -120,6 +130,7 @@ impl Host {
 
         identified
             .filter(|host| host.name == name && runs_elsewhere(daemon, host))
+            .filter(|host| keeps_session(daemon, node, host))
             .map(|_| format!("the files are those of another host that is also named {name}"))
     }
 }
@@ -151,6 +162,27 @@ fn this_host(daemon: &Daemon) -> Result<Host, Error> {
 /// Nothing is known of a host that is down: it may be this one, with its daemon stopped.
 fn runs_elsewhere(selected: &Daemon, host: &IdentifiedHost) -> bool {
     host.is_running() && !runs_here(selected, host)
+}
+
+/// Returns whether `host` has a session for longer than one lasts after a crash. Until then, the
+/// session may be left from this host's own mount, or from the host that this one replaces.
+fn keeps_session(daemon: &Daemon, node: &str, host: &IdentifiedHost) -> bool {
+    let wait = (Duration::from_millis(host.timeout_ms.into()) + EXPIRY_MARGIN).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    print_error(format_args!(
+        "another {} has a session: waiting up to {} s, in case it has just crashed",
+        host.name,
+        wait.as_secs()
+    ));
+
+    while Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+        let answer = daemon.request(Verb::BackupHost, json!({"host": node, "known": host}));
+        if answer.is_ok_and(|now: IdentifiedHost| !now.is_running()) {
+            return false;
+        }
+    }
+    true
 }
 
 /// One machine can have several certificates of one name, so all of its daemons count.
