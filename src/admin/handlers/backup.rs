@@ -309,19 +309,9 @@ pub fn hold(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(request.backup.hold(&host, &what)?)
 }
 
-#[derive(Deserialize)]
-struct HostArguments {
-    /// The host of one of the node's snapshots, as an earlier reply has described it.
-    known: Option<IdentifiedHost>,
-}
-
-/// Returns the present state of a known host, or else the host that runs a node.
+/// Returns the host that runs a node, if there is one.
 pub fn host(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let backup_dir = BackupDir::new(request.cluster());
-    if let Some(known) = request.arguments::<HostArguments>()?.known {
-        return to_json(IdentifiedHost::new(&backup_dir.0.tree(), &known.name, known.identity));
-    }
-
     let node = NodeFilter::registered(request)?.and_then(|name| backup_dir.node(&name));
     let name = node.and_then(|node| backup_dir.host(&node));
 

@@ -74,9 +74,6 @@ pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminEr
     opened.holes = holes;
     let top = target.file_path().unwrap_or("/".as_ref());
     provenance.retain_gaps(|gap| !filter.excludes(gap, top));
-    if let Some(details) = &mut provenance.details {
-        details.identify_hosts(&request.cluster().tree());
-    }
 
     let in_place = provenance.details.clone().filter(|_| details == Some(Wanted::InPlace));
     let mut header = ReadHeader::new(&target, &opened, provenance);

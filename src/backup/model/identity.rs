@@ -19,8 +19,6 @@ pub(crate) struct IdentifiedHost {
     pub identity: Identity,
     /// Its sessions, as a status shows them. It has none while it is down.
     pub sessions: Vec<String>,
-    /// The longest timeout among them.
-    pub timeout_ms: u32,
 }
 
 impl IdentifiedHost {
@@ -30,33 +28,18 @@ impl IdentifiedHost {
             true => Identity::Replica,
             false => Identity::Certificate(tree.binding(name)?.key),
         };
-        Some(IdentifiedHost::new(tree, name, identity))
-    }
 
-    /// Returns the host of a snapshot that was made as `name`. Once the `certificate` of that time
-    /// is out of use, this is the host that has the name now, as after a reinstallation.
-    pub fn of_writer(tree: &Tree, name: &str, certificate: Option<u64>) -> Option<IdentifiedHost> {
-        let original =
-            certificate.map(|it| IdentifiedHost::new(tree, name, Identity::Certificate(it)));
-        original.filter(IdentifiedHost::is_running).or_else(|| IdentifiedHost::named(tree, name))
-    }
-
-    pub fn is_running(&self) -> bool {
-        !self.sessions.is_empty()
-    }
-
-    pub fn new(tree: &Tree, name: &str, identity: Identity) -> IdentifiedHost {
         let is_own = |session: &SessionView| match tree.observer_of(session.session) {
             Some(observer) => identity == Identity::Certificate(observer.key),
             None => identity == Identity::Replica && *session.host == *name.as_bytes(),
         };
+        let sessions = tree.sessions().into_iter().filter(is_own);
+        let sessions = sessions.map(|it| it.session.to_string()).collect();
 
-        let sessions = Vec::from_iter(tree.sessions().into_iter().filter(is_own));
-        IdentifiedHost {
-            name: name.to_owned(),
-            identity,
-            sessions: sessions.iter().map(|it| it.session.to_string()).collect(),
-            timeout_ms: sessions.iter().map(|it| it.timeout_ms).max().unwrap_or(0),
-        }
+        Some(IdentifiedHost { name: name.to_owned(), identity, sessions })
+    }
+
+    pub fn is_running(&self) -> bool {
+        !self.sessions.is_empty()
     }
 }

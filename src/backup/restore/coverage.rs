@@ -144,7 +144,6 @@ mod tests {
             snapshot: String::new(),
             host,
             certificate: None,
-            identified: None,
             paths: named,
             scope: Some(scope),
             flaw: None,

@@ -8,12 +8,10 @@ use crate::backup::catalog::Catalog;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::{Entry, StoredEntry};
-use crate::backup::model::identity::IdentifiedHost;
 use crate::backup::model::origin::{Origin, Scope};
 use crate::backup::model::writer::Attribution;
 use crate::backup::strategy::RESTIC;
 use crate::error::Error;
-use crate::tree::Tree;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -44,12 +42,9 @@ pub(crate) struct Details {
 pub(crate) struct SavedFiles {
     pub snapshot: String,
     pub host: SourceHost,
-    /// The number of the certificate that the snapshot records.
-    #[serde(skip)]
-    pub certificate: Option<u64>,
-    /// Which host of that name it is. A daemon up to 0.1.8 does not tell.
+    /// The number of the writer's certificate, if the snapshot records it.
     #[serde(default)]
-    pub identified: Option<IdentifiedHost>,
+    pub certificate: Option<u64>,
     /// The saved paths, which may have wildcards.
     pub paths: Vec<PathBuf>,
     pub scope: Option<Scope>,
@@ -108,15 +103,6 @@ impl Details {
         opened.send(Depth::Names(usize::MAX), to)
     }
 
-    /// Looks up which host each source's name stands for.
-    pub fn identify_hosts(&mut self, tree: &Tree) {
-        for source in &mut self.sources {
-            if let SourceHost::Named(name) = &source.host {
-                source.identified = IdentifiedHost::of_writer(tree, name, source.certificate);
-            }
-        }
-    }
-
     /// Reads the directories above the target from the start of the body.
     pub fn receive_parents(&self, from: &mut dyn Read) -> Result<Vec<Entry>, Error> {
         (0..self.parent_count).map(|_| super::restorer::first_entry(from)).collect()
@@ -152,7 +138,6 @@ impl SavedFiles {
             snapshot: name.clone(),
             host,
             certificate: attribution.certificate,
-            identified: None,
             paths,
             scope,
             flaw,

@@ -3,18 +3,10 @@
 use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
 use crate::backup::restore::SourceHost;
-use crate::cli::print_error;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::machine;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
-
-/// How long after its timeout a session may still exist.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
-/// The longest wait for the session of a crashed mount.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the status of each replica and mount on this host that answers.
 pub(super) fn local_daemons(selected: &Daemon) -> Vec<Status> {
@@ -31,7 +23,7 @@ pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> 
     let Some(host) = node_host(daemon, node) else { return Ok(()) };
     let IdentifiedHost { name, .. } = &host;
 
-    if *name != certificate.subject().name || !runs_elsewhere(daemon, &host) {
+    if *name != certificate.subject().name || !host.is_running() || runs_here(daemon, &host) {
         return Ok(());
     }
     Err(Error::Other(format!(
@@ -53,29 +45,44 @@ fn node_host(daemon: &Daemon, node: &str) -> Option<IdentifiedHost> {
 /// Returns a sentence that names both hosts, unless every snapshot was made of this host's files.
 pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<String>, Error> {
     let here = this_host(daemon)?;
+    let node = &header.manifest.host;
     let Some(details) = &header.provenance.details else {
         let source = unrecorded_host(daemon, header, &here, &header.manifest.writer)?;
         return Ok(here.differs_from(&source));
     };
 
-    let node = &header.manifest.host;
     for source in &details.sources {
-        let mismatch = match &source.host {
-            SourceHost::Named(name) => {
-                here.differs_from_writer(daemon, node, name, source.identified.as_ref())
-            }
-            SourceHost::Hostname(name) => here.differs_from_restic(name),
-            SourceHost::Unrecorded { writer } => {
-                let name = unrecorded_host(daemon, header, &here, writer)?;
-                let identified = node_host(daemon, node);
-                here.differs_from_writer(daemon, node, &name, identified.as_ref())
-            }
+        let name = match &source.host {
+            SourceHost::Named(name) => name.clone(),
+            SourceHost::Unrecorded { writer } => unrecorded_host(daemon, header, &here, writer)?,
+            SourceHost::Hostname(name) => match here.differs_from_restic(name) {
+                None => continue,
+                mismatch => return Ok(mismatch),
+            },
         };
-        if mismatch.is_some() {
-            return Ok(mismatch);
+        if name != here.name {
+            return Ok(here.differs_from(&name));
+        }
+
+        let is_own = source.certificate.map(Identity::Certificate) == Some(identity(daemon));
+        if !is_own && was_refused(daemon, node, &name) {
+            return Ok(Some(format!(
+                "the files are those of another host that is also named {name}"
+            )));
         }
     }
     Ok(None)
+}
+
+/// Returns whether a mount here was refused the backups of `name`, and another host runs `node`
+/// under that name. Another certificate alone proves nothing, because one machine can have several.
+fn was_refused(daemon: &Daemon, node: &str, name: &str) -> bool {
+    let mut mounts =
+        find_mount::all().into_iter().filter_map(|it| find_mount::full_status(&it).ok());
+
+    mounts.any(|full| full.status.name == name && full.host.refused_backups.is_some())
+        && node_host(daemon, node)
+            .is_some_and(|host| host.name == name && !runs_here(daemon, &host))
 }
 
 /// Returns the host of a snapshot that records only `writer`, the replica that received it.
@@ -115,24 +122,6 @@ impl Host {
             _ => self.differs_from(stated),
         }
     }
-
-    /// `identified` is the host that `name` stands for, if the daemon can tell.
-    fn differs_from_writer(
-        &self,
-        daemon: &Daemon,
-        node: &str,
-        name: &str,
-        identified: Option<&IdentifiedHost>,
-    ) -> Option<String> {
-        if name != self.name {
-            return self.differs_from(name);
-        }
-
-        identified
-            .filter(|host| host.name == name && runs_elsewhere(daemon, host))
-            .filter(|host| keeps_session(daemon, node, host))
-            .map(|_| format!("the files are those of another host that is also named {name}"))
-    }
 }
 
 fn sentence(other: &str, own: &str) -> String {
@@ -157,32 +146,6 @@ fn this_host(daemon: &Daemon) -> Result<Host, Error> {
             is_replica: false,
         },
     })
-}
-
-/// Nothing is known of a host that is down: it may be this one, with its daemon stopped.
-fn runs_elsewhere(selected: &Daemon, host: &IdentifiedHost) -> bool {
-    host.is_running() && !runs_here(selected, host)
-}
-
-/// Returns whether `host` has a session for longer than one lasts after a crash. Until then, the
-/// session may be left from this host's own mount, or from the host that this one replaces.
-fn keeps_session(daemon: &Daemon, node: &str, host: &IdentifiedHost) -> bool {
-    let wait = (Duration::from_millis(host.timeout_ms.into()) + EXPIRY_MARGIN).min(WAIT_MAX);
-    let deadline = Instant::now() + wait;
-    print_error(format_args!(
-        "another {} has a session: waiting up to {} s, in case it has just crashed",
-        host.name,
-        wait.as_secs()
-    ));
-
-    while Instant::now() < deadline {
-        std::thread::sleep(POLL_INTERVAL);
-        let answer = daemon.request(Verb::BackupHost, json!({"host": node, "known": host}));
-        if answer.is_ok_and(|now: IdentifiedHost| !now.is_running()) {
-            return false;
-        }
-    }
-    true
 }
 
 /// One machine can have several certificates of one name, so all of its daemons count.

@@ -14,9 +14,3 @@ machine() {
 }
 on() { nsenter --uts --mount --target "${pid[$1]}" env -C "$work" "${@:2}"; }
 retire() { kill -INT "${pid[$1]}"; wait "${pid[$1]}"; }
-# Runs a command on a machine with the host name $1 that has the files of $2, and no daemon.
-without_daemon() {
-    KEEPFS_CLUSTER=$fleet unshare --uts --mount bash -ec '
-        hostname $1; mount --bind $2.srv /srv; mount -t tmpfs none /run; umount -l h o
-        exec "${@:3}" --state $1.client' - "$@"
-}

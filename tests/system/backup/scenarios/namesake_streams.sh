@@ -5,7 +5,6 @@ kept() { backup prune "$1" >/dev/null; grep -c ^stays "$nodes/$1/prune"; }
 
 node shared 'stream keep="last 1"'
 node single 'stream keep="last 1"'
-node files 'stream expand=tar'
 machine east db1.east.test
 machine west db1.west.test
 
@@ -22,11 +21,6 @@ for job in job1 job2 job3; do
     retire $job
 done
 equal "$(kept shared)" 2
-
-echo east >east.srv/app/f
-on east sh -c 'tar -C / -c srv/app >east/backup/node/files/backup'
-fails_with --allow-other-host on west keepfs backup restore files:/srv/app /srv/app --in-place
-on east keepfs backup restore files:/srv/app /srv/app --in-place
 
 # The last stream of a lost host stays.
 stream east single

@@ -14,14 +14,14 @@ for flag in --backups --lost-lock=ignore; do
     echo west >west.srv/app/f
     fails_with --name on west "${schedule[@]}"
     fails_with --name on west keepfs backup run db1
-    fails_with --allow-other-host on west "${restore[@]}"
-    holds west.srv/app/f west
     if [ $flag = --backups ]; then is_refused west; else never is_refused west; fi
     never is_refused east
     retire west
 done
 
-machine west db1.west.test
+machine west db1.west.test --backups
+fails_with --allow-other-host on west "${restore[@]}"
+holds west.srv/app/f west
 on west keepfs backup run db1 --allow-other-host
 on west "${restore[@]}" --allow-other-host
 holds west.srv/app/f east
@@ -49,10 +49,11 @@ on east "${as_user[@]}" clients/east
 fails_with --name on west "${as_user[@]}" clients/west
 retire west
 
-# A host without a daemon is another one while the first runs, and may be that one afterward.
-fails_with 'also named db1' without_daemon db1.east.test west "${restore[@]}"
+# The second host is refused while the first is down too.
 retire east
-soon without_daemon db1.east.test east "${restore[@]}"
+machine west db1.west.test --backups
+fails_with --allow-other-host on west "${restore[@]}"
+retire west
 
 # A renamed host keeps its certificate.
 machine east renamed.test --backups
@@ -67,6 +68,11 @@ rm o/backup/strategy/.observer-db1
 soon not is_refused new
 on new "${restore[@]}"
 holds new.srv/app/f east
+
+# The former owner still restores its own snapshots.
+machine east db1.east.test --backups
+is_refused east
+on east "${restore[@]}"
 
 # restic records the full name.
 mkdir $nodes/clients
