@@ -5,6 +5,8 @@ fleet=$(keepfs token --role observer --uses 20 --at o.data)
 # Mounts the tree at $1, on a machine with the host name $2. Further arguments are flags.
 machine() {
     mkdir -p "$1.srv/app"
+    # An earlier start has left its `ready` there.
+    : >"$1.log"
     unshare --uts --mount bash -ec '
         hostname $2; mount --bind $1.srv /srv; mount -t tmpfs none /run; umount -l h o
         exec keepfs mount --state $1.data "${@:4}" $3 $PWD/$1' - "$1" "$2" "$fleet" "${@:3}" \
