@@ -5,20 +5,17 @@ use super::catalog::{Access, Catalog, CopyPolicy, NewSnapshot, RecordError};
 use super::file_id::FileId;
 use super::model::credentials::Credentials;
 use super::model::manifest::{Manifest, PruneRecord};
+use super::recovery::offline::NoPeers;
 use super::repository::Repositories;
-use super::transfer::peers::{Peer, PeerRequest, Peers};
 use crate::error::Error;
-use crate::peers::rpc::bulk::BulkHandler;
-use crate::tree::ReplicaId;
 use jiff::Timestamp;
-use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Opens the repositories of a [`LoneReplica`].
+/// Opens the repositories of a replica without peers.
 pub(super) fn repositories(root: &Path) -> Repositories {
-    Repositories::open(root, Duration::MAX, Arc::new(LoneReplica), Arc::default()).unwrap()
+    Repositories::open(root, Duration::MAX, Arc::new(NoPeers), Arc::default()).unwrap()
 }
 
 /// Returns credentials with a key that decrypts nothing.
@@ -33,33 +30,6 @@ pub(super) fn credentials() -> Credentials {
         key: Vec::new(),
         others: Vec::new(),
     }
-}
-
-/// A replica without peers.
-pub(super) struct LoneReplica;
-
-impl Peers for LoneReplica {
-    fn me(&self) -> Peer {
-        Peer { id: ReplicaId(1), name: "lone".into() }
-    }
-
-    fn others(&self) -> Vec<Peer> {
-        Vec::new()
-    }
-
-    fn majority(&self) -> usize {
-        1
-    }
-
-    fn push(&self, _: ReplicaId, _: &PeerRequest, _: u64, _: &mut dyn Read) -> io::Result<Vec<u8>> {
-        Err(ErrorKind::NotConnected.into())
-    }
-
-    fn fetch(&self, _: ReplicaId, _: &PeerRequest) -> io::Result<(u64, Box<dyn Read + Send>)> {
-        Err(ErrorKind::NotConnected.into())
-    }
-
-    fn serve(&self, _: Arc<dyn BulkHandler>) {}
 }
 
 /// A read-only catalog of one node. Its manifests count as committed after all prunes.

@@ -96,7 +96,7 @@ impl Cluster for OfflineCluster {
 }
 
 /// The peers of a replica that has none.
-pub(super) struct NoPeers;
+pub(crate) struct NoPeers;
 
 impl Peers for NoPeers {
     fn me(&self) -> Peer {

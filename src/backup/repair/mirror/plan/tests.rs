@@ -19,9 +19,10 @@ use crate::backup::model::credentials::Credentials;
 use crate::backup::model::delivery::examples::Example;
 use crate::backup::model::manifest::{Missed, Note, Run, timestamp};
 use crate::backup::model::stored_text::Marker;
+use crate::backup::recovery::offline::NoPeers;
 use crate::backup::repository::Repositories;
 use crate::backup::store::Store;
-use crate::backup::tests::{FixedCatalog, LoneReplica, credentials, repositories};
+use crate::backup::tests::{FixedCatalog, credentials, repositories};
 use crate::backup::transfer::peers::Peers;
 use crate::backup::transfer::placement::Placer;
 use crate::backup::transfer::s3::{Bucket, object};
@@ -281,7 +282,7 @@ impl Site {
             "partial" => miss_a_file(self.recorded(id)),
             "going" => self.recorded(id).going = Some(note(0)),
             "rebuilt" => self.recorded(id).rebuilt = true,
-            "receipt" => self.recorded(id).holders[0].replica = LoneReplica.me().name,
+            "receipt" => self.recorded(id).holders[0].replica = NoPeers.me().name,
             _ => panic!("{verb} is no step"),
         }
     }
@@ -313,10 +314,10 @@ impl Site {
         let bucket = self.directory.path().join("bucket");
 
         Mirror {
-            placer: Arc::new(Placer::new(catalog.clone(), Arc::new(LoneReplica))),
+            placer: Arc::new(Placer::new(catalog.clone(), Arc::new(NoPeers))),
             catalog,
             engine,
-            peers: Arc::new(LoneReplica),
+            peers: Arc::new(NoPeers),
             repositories: self.repositories.clone(),
             overview: Arc::default(),
             metrics: Arc::default(),
