@@ -12,6 +12,7 @@ use crate::cluster::issuer::Issuer;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
+use crate::mount::backup::spool::SpoolOperation;
 use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
@@ -19,6 +20,7 @@ use crate::procfs::capabilities::Privileges;
 use crate::procfs::processes;
 use crate::tree::history::{Author, Origin};
 use crate::tree::{Command, Ino, NOBODY, Refusal, Reply, SessionId, TicketInfo};
+use crate::util::test_points::Point;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -344,6 +346,7 @@ impl MountCore {
         let closes = self.add_closes(&mut command, writer.stays_open);
         let command = self.for_the_log(caller, issuer, command);
 
+        let backup = spooled.as_ref().map(SpoolOperation::backup);
         let (core, created) = (Arc::clone(self), ephemeral.clone());
         let start = self.invalidation.indeterminate.begin();
         let pending = self.register_reply_with_deadline(owner, caller.pid, on_result, |core| {
@@ -373,7 +376,15 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
-        self.propose(checked, command, done);
+        let Some(backup) = backup else { return self.propose(checked, command, done) };
+
+        // The caller is tracked first. Once it has its answer, it may exit or run another program.
+        let core = Arc::clone(self);
+        self.pending.pool.run(move || {
+            Point::WriterUntracked.reach();
+            backup.add_writer(caller.pid);
+            core.propose(checked, command, done);
+        });
     }
 
     /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an

@@ -248,6 +248,11 @@ fn a_restore_mixes_no_two_copies_of_a_directory() {
     }
 }
 
+#[test]
+fn a_service_that_a_shell_executes_is_no_writer() {
+    run("observer", "late_tracking");
+}
+
 /// B63
 #[test]
 fn a_script_under_store_is_one_snapshot() {
