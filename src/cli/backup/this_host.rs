@@ -7,6 +7,7 @@ use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::machine;
 use serde_json::{Value, json};
+use std::cell::LazyCell;
 
 /// Returns the status of each replica and mount on this host that answers.
 pub(super) fn local_daemons(selected: &Daemon) -> Vec<Status> {
@@ -51,6 +52,7 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
         return Ok(here.differs_from(&source));
     };
 
+    let namesake = LazyCell::new(|| known_namesake(daemon, node, &here.name));
     for source in &details.sources {
         let name = match &source.host {
             SourceHost::Named(name) => name.clone(),
@@ -64,8 +66,12 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
             return Ok(here.differs_from(&name));
         }
 
-        let is_own = source.certificate.map(Identity::Certificate) == Some(identity(daemon));
-        if !is_own && was_refused(daemon, node, &name) {
+        // A snapshot without a certificate is of a replica, or of a release that recorded none.
+        let is_foreign = match source.certificate {
+            Some(number) => Identity::Certificate(number) != identity(daemon) && namesake.is_some(),
+            None => *namesake == Some(Identity::Replica),
+        };
+        if is_foreign {
             return Ok(Some(format!(
                 "the files are those of another host that is also named {name}"
             )));
@@ -74,15 +80,15 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
     Ok(None)
 }
 
-/// Returns whether a mount here was refused the backups of `name`, and another host runs `node`
-/// under that name. Another certificate alone proves nothing, because one machine can have several.
-fn was_refused(daemon: &Daemon, node: &str, name: &str) -> bool {
+/// Returns the other host that runs `node` as `name`, if a mount here was refused the backups of
+/// that name. Another certificate alone proves nothing, because one machine can have several.
+fn known_namesake(daemon: &Daemon, node: &str, name: &str) -> Option<Identity> {
     let mut mounts =
         find_mount::all().into_iter().filter_map(|it| find_mount::full_status(&it).ok());
+    mounts.find(|full| full.status.name == name && full.host.refused_backups.is_some())?;
 
-    mounts.any(|full| full.status.name == name && full.host.refused_backups.is_some())
-        && node_host(daemon, node)
-            .is_some_and(|host| host.name == name && !runs_here(daemon, &host))
+    let host = node_host(daemon, node)?;
+    (host.name == name && !runs_here(daemon, &host)).then_some(host.identity)
 }
 
 /// Returns the host of a snapshot that records only `writer`, the replica that received it.

@@ -16,3 +16,4 @@ machine() {
 }
 on() { nsenter --uts --mount --target "${pid[$1]}" env -C "$work" "${@:2}"; }
 retire() { kill -INT "${pid[$1]}"; wait "${pid[$1]}"; }
+is_refused() { on "$1" keepfs status | grep -q 'this host is not backed up.*--name'; }

@@ -413,6 +413,14 @@ fn a_host_is_not_taken_for_another_of_its_name() {
 }
 
 #[test]
+fn a_former_owner_of_a_name_restores_its_snapshots_of_0_1_8() {
+    let release = || format!("RELEASE={}", quoted(&Release::V0_1_8.program()));
+    if Release::V0_1_8.is_built() {
+        run_on(&["observer"], "../backup/scenarios/namesakes_upgrade", &release);
+    }
+}
+
+#[test]
 fn streams_of_two_hosts_with_one_name_displace_nothing() {
     run("observer", "namesake_streams");
 }

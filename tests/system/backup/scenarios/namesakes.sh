@@ -2,7 +2,6 @@
 . "$here/../backup/scenarios/machines.sh"
 restore=(keepfs backup restore db1:/srv/app --in-place)
 schedule=(keepfs backup schedule /srv/app)
-is_refused() { on "$1" keepfs status | grep -q 'this host is not backed up.*--name'; }
 
 machine east db1.east.test --backups
 echo east >east.srv/app/f
@@ -31,6 +30,10 @@ retire west
 machine twin o --backups
 is_refused twin
 fails_with --name on twin "${schedule[@]}"
+mkdir local && echo o >local/f
+backup schedule "$work/local"
+soon backup run o
+fails_with --allow-other-host on twin keepfs backup restore "o:$work/local" --in-place
 retire twin
 
 # A second certificate on the same machine is no other host.
