@@ -38,8 +38,4 @@ impl IdentifiedHost {
 
         Some(IdentifiedHost { name: name.to_owned(), identity, sessions })
     }
-
-    pub fn is_running(&self) -> bool {
-        !self.sessions.is_empty()
-    }
 }

@@ -1,4 +1,7 @@
 //! Tells this host from others, also from those that have its name.
+//!
+//! Another host of this name is known only where a mount here was refused its backups. Another
+//! certificate or domain proves nothing: one machine can have several, and can be renamed.
 
 use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
@@ -21,10 +24,9 @@ pub(super) fn local_daemons(selected: &Daemon) -> Vec<Status> {
 /// Fails if `node` has this host's name in its `host`, but runs on another host.
 pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> {
     let Daemon::Remote(_, certificate) = daemon else { return Ok(()) };
-    let Some(host) = node_host(daemon, node) else { return Ok(()) };
-    let IdentifiedHost { name, .. } = &host;
+    let name = &certificate.subject().name;
 
-    if *name != certificate.subject().name || !host.is_running() || runs_here(daemon, &host) {
+    if known_namesake(daemon, node, name).is_none() {
         return Ok(());
     }
     Err(Error::Other(format!(
@@ -80,15 +82,18 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
     Ok(None)
 }
 
-/// Returns the other host that runs `node` as `name`, if a mount here was refused the backups of
-/// that name. Another certificate alone proves nothing, because one machine can have several.
+/// Returns the host that runs `node`, if it is known to be another one that also has `name`.
 fn known_namesake(daemon: &Daemon, node: &str, name: &str) -> Option<Identity> {
+    let host = node_host(daemon, node)?;
+    (host.name == name && !runs_here(daemon, &host) && was_refused(name)).then_some(host.identity)
+}
+
+/// Returns whether a mount here was refused the backups of `name`.
+fn was_refused(name: &str) -> bool {
     let mut mounts =
         find_mount::all().into_iter().filter_map(|it| find_mount::full_status(&it).ok());
-    mounts.find(|full| full.status.name == name && full.host.refused_backups.is_some())?;
 
-    let host = node_host(daemon, node)?;
-    (host.name == name && !runs_here(daemon, &host)).then_some(host.identity)
+    mounts.any(|full| full.status.name == name && full.host.refused_backups.is_some())
 }
 
 /// Returns the host of a snapshot that records only `writer`, the replica that received it.
@@ -123,9 +128,9 @@ impl Host {
         let own = machine::full_name();
 
         match compare_names(stated, &own) {
-            Likeness::Same => None,
-            Likeness::OtherDomain if stated != self.name => Some(sentence(stated, &own)),
-            _ => self.differs_from(stated),
+            Likeness::OtherDomain if was_refused(&self.name) => Some(sentence(stated, &own)),
+            Likeness::OtherDomain | Likeness::Same => None,
+            Likeness::Different => self.differs_from(stated),
         }
     }
 }

@@ -8,17 +8,19 @@ echo east >east.srv/app/f
 on east "${schedule[@]}"
 soon on east keepfs backup run db1
 
-for flag in --backups --lost-lock=ignore; do
-    machine west db1.west.test $flag
-    echo west >west.srv/app/f
-    fails_with --name on west "${schedule[@]}"
-    fails_with --name on west keepfs backup run db1
-    if [ $flag = --backups ]; then is_refused west; else never is_refused west; fi
-    never is_refused east
-    retire west
-done
+# A host that only mounts the tree has no warning, and may ask for the other's backup.
+machine west db1.west.test
+echo west >west.srv/app/f
+fails_with --name on west "${schedule[@]}"
+on west keepfs backup run db1
+never is_refused west
+retire west
 
 machine west db1.west.test --backups
+is_refused west
+never is_refused east
+fails_with --name on west "${schedule[@]}"
+fails_with --name on west keepfs backup run db1
 fails_with --allow-other-host on west "${restore[@]}"
 holds west.srv/app/f west
 on west keepfs backup run db1 --allow-other-host
@@ -45,12 +47,16 @@ on east "${schedule[@]}" --at second
 on east keepfs stop second
 
 # The same holds for a user who cannot read the mount's certificate.
-machine west db1.west.test
+machine west db1.west.test --backups
 mkdir -m 777 clients
 as_user=(setpriv --reuid 1000 keepfs backup run db1 --cluster "$fleet" --state)
 on east "${as_user[@]}" clients/east
 fails_with --name on west "${as_user[@]}" clients/west
 retire west
+
+# A container on that machine sees none of its daemons.
+on east unshare --mount bash -ec 'umount -l east; mount -t tmpfs none /run; exec "$@"' - \
+    keepfs backup run db1 --cluster "$fleet" --state east.client
 
 # The second host is refused while the first is down too.
 retire east
@@ -77,14 +83,15 @@ machine east db1.east.test --backups
 is_refused east
 on east "${restore[@]}"
 
-# restic records the full name.
+# restic records the full name. A host that has its short name may have changed its domain.
 mkdir $nodes/clients
 KEEPFS_RESTIC_LISTEN=8000 relaunch
 mount --bind east.srv /srv
-as_client clients backup --host db1.east.test /srv/app
-soon fails_with 'those of db1.east.test' on new keepfs backup restore clients:/srv/app --in-place
-for name in db1 db1.north.test; do
+as_client clients backup --host db1.west.test /srv/app
+soon fails_with 'those of db1.west.test' on east keepfs backup restore clients:/srv/app --in-place
+soon on new keepfs backup restore clients:/srv/app --in-place
+for name in db1 db1.east.test; do
     mkdir $nodes/$name-client
     as_client $name-client backup --host $name /srv/app
-    soon on new keepfs backup restore $name-client:/srv/app --in-place
+    soon on east keepfs backup restore $name-client:/srv/app --in-place
 done
