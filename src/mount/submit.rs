@@ -13,6 +13,7 @@ use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
 use crate::mount::backup::spool::SpoolOperation;
+use crate::mount::backup::spool::state::SpooledBackup;
 use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
@@ -21,6 +22,7 @@ use crate::procfs::processes;
 use crate::tree::history::{Author, Origin};
 use crate::tree::{Command, Ino, NOBODY, Refusal, Reply, SessionId, TicketInfo};
 use crate::util::test_points::Point;
+use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -376,15 +378,37 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
-        let Some(backup) = backup else { return self.propose(checked, command, done) };
+        let done = match backup {
+            None => done,
+            Some(backup) => self.track_writer(backup, caller, done),
+        };
+        self.propose(checked, command, done);
+    }
 
-        // The caller is tracked first. Once it has its answer, it may exit or run another program.
-        let core = Arc::clone(self);
+    /// Starts to track `caller` as a writer of `backup`, and makes `done` wait for that. Once the
+    /// caller has its answer, it may exit or run another program.
+    fn track_writer(
+        self: &Arc<Self>,
+        backup: Arc<SpooledBackup>,
+        caller: Caller,
+        done: Done,
+    ) -> Done {
+        let (sender, tracked) = bounded(1);
         self.pending.pool.run(move || {
             Point::WriterUntracked.reach();
             backup.add_writer(caller.pid);
-            core.propose(checked, command, done);
+            let _ = sender.send(());
         });
+
+        // The pool starts its jobs in order, so the second never waits for one that has no thread.
+        let core = Arc::clone(self);
+        Box::new(move |answer| match tracked.try_recv() {
+            Ok(()) => done(answer),
+            Err(_) => core.pending.pool.run(move || {
+                let _ = tracked.recv();
+                done(answer);
+            }),
+        })
     }
 
     /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an

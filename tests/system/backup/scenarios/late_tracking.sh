@@ -1,8 +1,9 @@
-# A shell that executes a service after its last file delays no snapshot, however slow the daemon is.
+# A busy daemon can be late to look at the process that changes a name in a `backup` directory.
 . "$here/../backup/scenarios/common.sh"
 mkdir -p $nodes/db/backup
 point=$work/${pid[o]}.WriterUntracked
 
+# A shell that executes a service after its last file delays no snapshot.
 touch "$point.pause"
 setsid bash -c "echo 1 >$nodes/db/backup/a; exec sleep 600" &
 service=$!
@@ -14,3 +15,18 @@ rm "$point.paused"
 soon test -e $nodes/db/snapshots/latest/files/a
 equal "$(health db)" ok
 kill $service
+
+# The removal of a killed process does not hit a later file of that name.
+exec 3>$nodes/db/backup/log
+echo old >$nodes/db/backup/f
+touch "$point.pause"
+rm $nodes/db/backup/f 3>&- &
+remover=$!
+soon test -e "$point.paused"
+kill -KILL $remover
+wait $remover || :
+echo new >$nodes/db/backup/t
+mv $nodes/db/backup/{t,f}
+rm "$point.paused"
+sleep 0.5
+holds $nodes/db/backup/f new

@@ -249,7 +249,7 @@ fn a_restore_mixes_no_two_copies_of_a_directory() {
 }
 
 #[test]
-fn a_service_that_a_shell_executes_is_no_writer() {
+fn a_late_look_at_a_writer_changes_no_snapshot() {
     run("observer", "late_tracking");
 }
 
