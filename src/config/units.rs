@@ -74,11 +74,6 @@ fn text_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error
     }
     Ok(match toml::Value::deserialize(from)? {
         toml::Value::String(text) => text,
-        // A bare `12:00` is a time in TOML. It is a duration only with its seconds.
-        toml::Value::Datetime(mut moment) => {
-            moment.time.iter_mut().for_each(|time| time.second = time.second.or(Some(0)));
-            moment.to_string()
-        }
         other => other.to_string(),
     })
 }
@@ -118,19 +113,6 @@ mod tests {
         }
         for text in ["0", "512", "64KiB", "1MiB", "2GiB", "1000001"] {
             assert_eq!(text.parse::<Size>().unwrap().to_string(), text);
-        }
-    }
-
-    #[test]
-    fn a_bare_time_is_a_duration() {
-        #[derive(Deserialize)]
-        struct Settings {
-            history: Span,
-        }
-
-        for (text, expected) in [("12:00", "12h"), ("00:01", "1m"), ("00:01:30", "90s")] {
-            let settings: Settings = toml::from_str(&format!("history = {text}")).unwrap();
-            assert_eq!(settings.history.to_string(), expected);
         }
     }
 

@@ -12,8 +12,6 @@ use crate::cluster::issuer::Issuer;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
-use crate::mount::backup::spool::SpoolOperation;
-use crate::mount::backup::spool::state::SpooledBackup;
 use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
@@ -21,8 +19,6 @@ use crate::procfs::capabilities::Privileges;
 use crate::procfs::processes;
 use crate::tree::history::{Author, Origin};
 use crate::tree::{Command, Ino, NOBODY, Refusal, Reply, SessionId, TicketInfo};
-use crate::util::test_points::Point;
-use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -348,7 +344,6 @@ impl MountCore {
         let closes = self.add_closes(&mut command, writer.stays_open);
         let command = self.for_the_log(caller, issuer, command);
 
-        let backup = spooled.as_ref().map(SpoolOperation::backup);
         let (core, created) = (Arc::clone(self), ephemeral.clone());
         let start = self.invalidation.indeterminate.begin();
         let pending = self.register_reply_with_deadline(owner, caller.pid, on_result, |core| {
@@ -378,37 +373,7 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
-        let done = match backup {
-            None => done,
-            Some(backup) => self.track_writer(backup, caller, done),
-        };
         self.propose(checked, command, done);
-    }
-
-    /// Starts to track `caller` as a writer of `backup`, and makes `done` wait for that. Once the
-    /// caller has its answer, it may exit or run another program.
-    fn track_writer(
-        self: &Arc<Self>,
-        backup: Arc<SpooledBackup>,
-        caller: Caller,
-        done: Done,
-    ) -> Done {
-        let (sender, tracked) = bounded(1);
-        self.pending.pool.run(move || {
-            Point::WriterUntracked.reach();
-            backup.add_writer(caller.pid);
-            let _ = sender.send(());
-        });
-
-        // The pool starts its jobs in order, so the second never waits for one that has no thread.
-        let core = Arc::clone(self);
-        Box::new(move |answer| match tracked.try_recv() {
-            Ok(()) => done(answer),
-            Err(_) => core.pending.pool.run(move || {
-                let _ = tracked.recv();
-                done(answer);
-            }),
-        })
     }
 
     /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an

@@ -114,10 +114,6 @@ pub struct SpoolOperation {
 }
 
 impl SpoolOperation {
-    pub fn backup(&self) -> Arc<SpooledBackup> {
-        Arc::clone(&self.guard.0)
-    }
-
     /// Updates the spool after the command has been applied.
     pub fn done(self, core: &MountCore, reply: &Reply) {
         if let (true, Reply::Created { ino, .. }) = (self.creates_file, reply) {
@@ -227,6 +223,9 @@ impl SpooledBackups {
             Some(directory) => self.for_directory(directory).and_then(|it| it.begin_change()),
             None => None,
         };
+        if let Some(tracking_guard) = guard.as_ref().and_then(|it| it.0.begin_change()) {
+            self.core.pending.pool.run(move || tracking_guard.0.add_writer(caller.pid));
+        }
         if let Some(directory) = directory.filter(|_| adds) {
             self.scripts.lock().entry(directory).or_default().note_addition(caller.pid);
         }
