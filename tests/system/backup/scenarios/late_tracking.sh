@@ -30,3 +30,13 @@ mv $nodes/db/backup/{t,f}
 rm "$point.paused"
 sleep 0.5
 holds $nodes/db/backup/f new
+
+# A file whose creator was killed can be written again.
+touch "$point.pause"
+tee $nodes/db/backup/g </dev/null 3>&- &
+creator=$!
+soon test -e "$point.paused" -a -e h/backup/node/db/backup/g
+kill -KILL $creator
+wait $creator || :
+echo again >$nodes/db/backup/g
+rm "$point.paused"
