@@ -12,7 +12,6 @@ use crate::cluster::issuer::Issuer;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
-use crate::mount::backup::spool::SpoolOperation;
 use crate::mount::in_flight::Step;
 use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_ending};
 use crate::mount::{Caller, MountCore};
@@ -360,21 +359,12 @@ impl MountCore {
                     closes.into_iter().for_each(|close| core.close_reports.add(close));
                 }
             }
-            let tracking = spooled.as_ref().map(SpoolOperation::tracking);
             if let (Some(operation), Ok(reply)) = (spooled, &answer) {
                 operation.done(&core, reply);
             }
-
-            let this = Arc::clone(&core);
-            let complete = move || {
-                if let Err(late) = pending.complete(answer) {
-                    this.invalidation.indeterminate.completed_late();
-                    created.iter().for_each(|(ephemerals, entry)| ephemerals.undo(entry, &late));
-                }
-            };
-            match tracking {
-                Some(tracking) => tracking.then(&core, complete),
-                None => complete(),
+            if let Err(late) = pending.complete(answer) {
+                core.invalidation.indeterminate.completed_late();
+                created.iter().for_each(|(ephemerals, entry)| ephemerals.undo(entry, &late));
             }
         };
         let done: Done = match ephemeral {

@@ -19,8 +19,6 @@ pub(crate) enum Point {
     TicketQueued,
     /// A ticket is recorded as held, and its taker has no reply yet.
     TicketGranted,
-    /// A call changes a name in a `backup` directory, and its process is not tracked yet.
-    WriterUntracked,
     /// A backup run has its lock, and has stored nothing.
     RunBegun,
     /// A repository file is written under its temporary name.

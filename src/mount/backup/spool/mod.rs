@@ -26,8 +26,6 @@ use crate::limits::{SPOOLED_PER_HOST_MAX, SPOOLED_PER_NODE_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountConfig, MountCore};
 use crate::tree::{Command, Ino, NewNode, Refusal, Reply, Tree};
-use crate::util::test_points::Point;
-use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use directories::ScriptWork;
 use files::SpoolFile;
 use parking_lot::Mutex;
@@ -113,45 +111,9 @@ pub struct SpoolOperation {
     scripts: Option<Arc<Mutex<BTreeMap<Ino, ScriptWork>>>>,
     /// The inode that may lose its last link through the command.
     unlinked: Option<Ino>,
-    tracking: Tracking,
-}
-
-/// The job that tracks an operation's caller as a writer. The channel closes when it has ended.
-#[derive(Clone)]
-pub struct Tracking(Receiver<()>);
-
-impl Tracking {
-    fn start(core: &MountCore, guard: Option<BusyGuard>, caller: Caller) -> Tracking {
-        let (running, ended) = bounded(0);
-        if let Some(guard) = guard {
-            core.pending.pool.run(move || {
-                Point::WriterUntracked.reach();
-                guard.0.add_writer(caller.pid);
-                drop(running);
-            });
-        }
-        Tracking(ended)
-    }
-
-    /// Runs `answer` after the job. With its answer, the caller may exit or run another program.
-    pub fn then(self, core: &MountCore, answer: impl FnOnce() + Send + 'static) {
-        if self.0.try_recv() == Err(TryRecvError::Disconnected) {
-            return answer();
-        }
-
-        // The pool starts its jobs in order, so the one that this waits for has a thread.
-        core.pending.pool.run(move || {
-            let _ = self.0.recv();
-            answer();
-        });
-    }
 }
 
 impl SpoolOperation {
-    pub fn tracking(&self) -> Tracking {
-        self.tracking.clone()
-    }
-
     /// Updates the spool after the command has been applied.
     pub fn done(self, core: &MountCore, reply: &Reply) {
         if let (true, Reply::Created { ino, .. }) = (self.creates_file, reply) {
@@ -261,8 +223,9 @@ impl SpooledBackups {
             Some(directory) => self.for_directory(directory).and_then(|it| it.begin_change()),
             None => None,
         };
-        let Some(guard) = guard else { return Ok(None) };
-        let tracking = Tracking::start(&self.core, guard.0.begin_change(), caller);
+        if let Some(tracking_guard) = guard.as_ref().and_then(|it| it.0.begin_change()) {
+            self.core.pending.pool.run(move || tracking_guard.0.add_writer(caller.pid));
+        }
         if let Some(directory) = directory.filter(|_| adds) {
             self.scripts.lock().entry(directory).or_default().note_addition(caller.pid);
         }
@@ -270,7 +233,7 @@ impl SpooledBackups {
         let creates = |node| matches!(command, Command::Create(it) if it.node == node);
         let creates_file = creates(NewNode::File);
         let scripts = creates(NewNode::Directory).then(|| Arc::clone(&self.scripts));
-        Ok(Some(SpoolOperation { guard, creates_file, scripts, unlinked, tracking }))
+        Ok(guard.map(|guard| SpoolOperation { guard, creates_file, scripts, unlinked }))
     }
 
     /// Handles a write to a node's `commit` file: `done` runs once the files copied through this

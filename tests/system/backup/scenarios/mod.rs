@@ -248,11 +248,6 @@ fn a_restore_mixes_no_two_copies_of_a_directory() {
     }
 }
 
-#[test]
-fn a_late_look_at_a_writer_changes_no_snapshot() {
-    run("observer", "late_tracking");
-}
-
 /// B63
 #[test]
 fn a_script_under_store_is_one_snapshot() {
