@@ -6,13 +6,25 @@ use crate::cluster::streams::StoredStream;
 use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::procfs::pidfd::has_exited;
 use crate::procfs::processes;
-use crate::tree::{LockOwner, SessionId};
+use crate::tree::{Ino, LockOwner, SessionId};
 use serde::{Deserialize, Serialize};
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const NO_FILE: &str = "its command has written no file";
 
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
+
+/// Names one run. If its directory is made anew, the node's next run can begin while a snapshot of
+/// this one is still being stored.
+#[derive(Clone, Copy)]
+pub(super) struct RunId {
+    pub node: Ino,
+    pub number: u64,
+}
+
 pub(super) struct StoreRun {
+    pub number: u64,
     pub command: CommandHash,
     /// Set while `store` waits for its command or for the snapshot.
     pub holder: Option<Holder>,
@@ -60,6 +72,8 @@ pub(crate) struct RunSnapshot {
 /// What a run adds to the next snapshot.
 #[derive(Default)]
 pub(super) struct RunFacts {
+    /// `None` if there is no run.
+    pub id: Option<RunId>,
     pub command: Option<CommandHash>,
     pub failure: Option<String>,
     /// Whether the snapshot records the end of the run, so that a flaw needs one even without
@@ -70,6 +84,7 @@ pub(super) struct RunFacts {
 impl StoreRun {
     pub fn new(command: CommandHash, holder: Option<Holder>) -> StoreRun {
         StoreRun {
+            number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             command,
             holder,
             process: None,
@@ -117,7 +132,7 @@ impl StoreRun {
         }
     }
 
-    pub fn facts(&self, has_file: bool) -> RunFacts {
+    pub fn facts(&self, node: Ino, has_file: bool) -> RunFacts {
         let is_end = self.phase == Phase::Ending;
         let no_file = (is_end && self.stored.is_none() && !has_file).then(|| NO_FILE.to_owned());
         let failure = self.failure.clone().or(no_file);
@@ -126,7 +141,7 @@ impl StoreRun {
         let follows_failure = self.stored.as_ref().is_some_and(|it| it.flaw.is_some());
         let command = (failure.is_some() || !follows_failure).then_some(self.command);
 
-        RunFacts { command, failure, is_end }
+        RunFacts { id: Some(RunId { node, number: self.number }), command, failure, is_end }
     }
 
     pub fn note_snapshot(&mut self, stored: StoredStream, bytes: u64) {

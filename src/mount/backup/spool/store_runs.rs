@@ -10,7 +10,7 @@
 //! loses it with its session goes on: another host's files are refused or make a snapshot suspect,
 //! as always.
 
-use super::store_run::{Holder, RunFacts, RunSnapshot, StoreRun};
+use super::store_run::{Holder, RunFacts, RunId, RunSnapshot, StoreRun};
 use super::{SpooledBackups, archive};
 use crate::cluster::Failure;
 use crate::cluster::delivered_files::CommandHash;
@@ -220,7 +220,9 @@ impl SpooledBackups {
         match guard {
             Ok(guard) => commit.into_iter().for_each(|done| guard.0.request_commit(done)),
             Err(refusal) => {
-                self.note_end_recorded(node);
+                if let Some(id) = self.run_facts(Some(node), false).id {
+                    self.note_end_recorded(id);
+                }
                 if let Some(done) = commit {
                     done(Err(io::Error::from_raw_os_error(refusal.errno())));
                 }
@@ -236,16 +238,23 @@ impl SpooledBackups {
 
     pub(super) fn run_facts(&self, node: Option<Ino>, has_file: bool) -> RunFacts {
         let runs = self.runs.lock();
-        node.and_then(|node| runs.get(&node)).map(|run| run.facts(has_file)).unwrap_or_default()
+        node.and_then(|node| Some(runs.get(&node)?.facts(node, has_file))).unwrap_or_default()
     }
 
-    pub(super) fn note_run_snapshot(&self, node: Ino, stored: StoredStream, bytes: u64) {
-        self.runs.lock().entry(node).and_modify(|run| run.note_snapshot(stored, bytes));
+    pub(super) fn note_run_snapshot(&self, id: RunId, stored: StoredStream, bytes: u64) {
+        self.with_run(id, |run| run.note_snapshot(stored, bytes));
     }
 
-    pub(super) fn note_end_recorded(&self, node: Ino) {
-        self.remove_record(node);
-        self.runs.lock().entry(node).and_modify(StoreRun::note_end_recorded);
+    pub(super) fn note_end_recorded(&self, id: RunId) {
+        if self.with_run(id, |_| ()).is_some() {
+            self.remove_record(id.node);
+            self.with_run(id, StoreRun::note_end_recorded);
+        }
+    }
+
+    /// Does nothing if another run has taken the place of this one.
+    fn with_run<T>(&self, id: RunId, act: impl FnOnce(&mut StoreRun) -> T) -> Option<T> {
+        self.runs.lock().get_mut(&id.node).filter(|run| run.number == id.number).map(act)
     }
 
     /// Keeps a run that is over apart from the backup that begins now. Never blocks.

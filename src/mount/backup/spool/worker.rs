@@ -7,6 +7,7 @@
 use super::archive::{self, ArchiveEntry};
 use super::directories::ScriptWork;
 use super::state::SpooledBackup;
+use super::store_run::{RunFacts, RunId};
 use super::{SpooledBackups, node_of};
 use crate::cluster::delivered_files::{CommandHash, DeliveredFiles};
 use crate::cluster::mount_host::is_clone;
@@ -50,6 +51,7 @@ struct NewSnapshot<'a> {
     items: &'a [ArchiveEntry],
     flaw: Option<String>,
     command: Option<CommandHash>,
+    run: Option<RunId>,
 }
 
 enum Phase {
@@ -255,18 +257,18 @@ impl SpooledBackups {
         let is_fruitless = !is_delivery
             && has_ended
             && self.scripts.lock().get(&backup.directory).is_some_and(|it| it.is_fruitless(&items));
-        let node = node_of(&tree, backup.directory);
-        let run = self.run_facts(node, has_file);
+        let run = self.run_facts(node_of(&tree, backup.directory), has_file);
         let flaw = run.failure.or(flaw).or(others.first().map(elsewhere)).or_else(removed);
         let flaw = flaw.or(is_fruitless.then(|| NO_FILE.to_owned()));
 
         if self.store.is_some() && (is_delivery || is_fruitless || run.is_end && flaw.is_some()) {
-            let snapshot = NewSnapshot { tree: &tree, items: &items, flaw, command: run.command };
+            let RunFacts { id, command, .. } = run;
+            let snapshot = NewSnapshot { tree: &tree, items: &items, flaw, command, run: id };
             self.store_snapshot(backup, changes, snapshot)?;
         } else if flaw.is_some() {
             self.all_complete.lock().insert(backup.directory, false);
         }
-        node.filter(|_| run.is_end).into_iter().for_each(|node| self.note_end_recorded(node));
+        run.id.filter(|_| run.is_end).into_iter().for_each(|id| self.note_end_recorded(id));
 
         if is_delivery {
             self.scripts.lock().entry(backup.directory).or_default().note_delivery();
@@ -280,7 +282,7 @@ impl SpooledBackups {
         &self,
         backup: &SpooledBackup,
         changes: u64,
-        NewSnapshot { tree, items, flaw, command }: NewSnapshot<'_>,
+        NewSnapshot { tree, items, flaw, command, run }: NewSnapshot<'_>,
     ) -> io::Result<()> {
         let streams = self.store.as_ref().ok_or(Errno::NOTSUP)?;
         let name = node_name(&self.core.cluster.tree(), backup.directory).ok_or(Errno::STALE)?;
@@ -299,8 +301,8 @@ impl SpooledBackups {
         let stored = wait(|done| sink.finish(done))?;
 
         *self.all_complete.lock().entry(backup.directory).or_insert(true) &= stored.flaw.is_none();
-        if let Some(node) = node_of(tree, backup.directory) {
-            self.note_run_snapshot(node, stored, files.bytes);
+        if let Some(id) = run {
+            self.note_run_snapshot(id, stored, files.bytes);
         }
         Ok(())
     }

@@ -262,6 +262,12 @@ fn no_part_of_an_interrupted_script_under_store_is_good() {
 
 /// B63
 #[test]
+fn a_run_in_a_new_directory_is_not_taken_for_the_last() {
+    run("observer", "store_remade");
+}
+
+/// B63
+#[test]
 fn a_script_under_store_works_beside_0_1_8() {
     let release = || format!("RELEASE={}", quoted(&Release::V0_1_8.program()));
     if Release::V0_1_8.is_built() {
