@@ -98,6 +98,10 @@ fn upload_order(
     let snapshots = BTreeSet::from_iter(snapshots.map(|(_, id)| id.short()));
     manifests.retain(|it| sidecar::parse(it).is_some_and(|it| snapshots.contains(short_id(it.0))));
 
+    // A new version may mark a snapshot for deletion, so those that replace it come first.
+    let listed = BTreeSet::from_iter(listing.keys().filter_map(|it| Some(sidecar::parse(it)?.0)));
+    manifests.sort_by_key(|it| sidecar::parse(it).is_some_and(|it| listed.contains(it.0)));
+
     names.extend(plan.kept.iter().map(|(kind, id)| kind.path(*id)));
     names.extend(manifests);
     names

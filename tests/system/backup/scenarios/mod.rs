@@ -367,6 +367,14 @@ fn a_bucket_has_a_whole_backup_at_each_step() {
     }
 }
 
+/// B32, S5
+#[test]
+fn a_bucket_learns_of_a_new_snapshot_before_the_old_one_goes() {
+    if has_programs(&["nc"]) {
+        run("observer", "marked_snapshot");
+    }
+}
+
 /// B50
 #[test]
 fn an_observer_leaves_a_full_replica() {
