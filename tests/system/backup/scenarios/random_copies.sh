@@ -70,9 +70,11 @@ catch_up_all() {
     done
 }
 copy_on() { echo $1.data/backup/node/$2; }
-# `p` is always a holder, because it writes the backups.
+# `p` is always a holder, because it writes the backups. Its manifests can miss a mark that has lasted
+# only for the short `grace`, so the snapshot must also be in the catalog.
 kept() {
-    { grep -L '"going"' $(copy_on p $1)/manifests/*@* || :; } | sed 's|.*/||; s/@.*//' | sort -u
+    { grep -L '"going"' $(copy_on p $1)/manifests/*@* || :; } | sed 's|.*/||; s/@.*//' | sort -u |
+        comm -12 - <(ls $nodes/$1/snapshots)
 }
 
 # Judges the copy $2 of node $1 in directory $3, if it is `ok` and unchanged while it is read.
