@@ -115,7 +115,9 @@ class Peers:
             ratios = [str(self.ratio(label, name)) for name in ["keepfs", *builds]]
             return [title(label), *figures, *ratios]
 
-        header = ["Workload", *systems, "Ratio", *(f"`{name}`" for name in builds)]
+        header = ["Workload", *systems, "Ratio"]
+        if builds:
+            header = ["Workload", "keepfs, `dist`", *systems[1:], "Ratio, `dist`", "Ratio, `release`"]
         return markdown(header, [row(label) for label in labels])
 
     def bars(self, labels: list[str]) -> list[chart.Bar]:

@@ -36,8 +36,8 @@ def parse_options() -> argparse.Namespace:
 
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("keepfs", type=existing, help="the binary to measure: a `release` build")
-    add("--release", type=existing, help="a `release` build to measure too, if the first is another")
+    add("keepfs", type=existing, help="the binary to measure")
+    add("--release", type=existing, help="a `release` build to measure too, if the first is `dist`")
     add("--programs", type=existing, help="a directory of built benchmarks, to use without cargo")
     add("--output", type=Path, default=ROOT / "target/report", help="where stages keep their output")
     add("--page", type=existing, default=ROOT / "docs/performance.md", help="the page to update")
