@@ -74,7 +74,7 @@ copy_on() { echo $1.data/backup/node/$2; }
 # only for the short `grace`, so the snapshot must also be in the catalog.
 kept() {
     { grep -L '"going"' $(copy_on p $1)/manifests/*@* || :; } | sed 's|.*/||; s/@.*//' | sort -u |
-        comm -12 - <(ls $nodes/$1/snapshots)
+        comm -12 - <(backup list $1 --json | jq -r '.[].snapshot' | sort)
 }
 
 # Judges the copy $2 of node $1 in directory $3, if it is `ok` and unchanged while it is read.
