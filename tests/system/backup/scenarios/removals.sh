@@ -23,6 +23,9 @@ mkdir o/full
 seq -f o/full/%g 1000 | xargs touch 2>/dev/null || :
 fails_with 'may have evicted copies' member remove p
 rm -r o/full
+# Removed files count toward the limit until every host has released them.
+has_room() { (($(keepfs limits --at o.data | sed -n 's/^inodes used *//p') < 100)); }
+soon has_room
 
 : it is down
 stop
