@@ -375,6 +375,13 @@ fn a_bucket_learns_of_a_new_snapshot_before_the_old_one_goes() {
     }
 }
 
+#[test]
+fn a_full_replica_leaves_its_place_until_it_has_room() {
+    if has_programs(&["nc"]) {
+        run("replica", "full_holder");
+    }
+}
+
 /// B50
 #[test]
 fn an_observer_leaves_a_full_replica() {
