@@ -21,6 +21,7 @@ use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::throttle::Throttled;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::credentials::KeyFileKind;
+use crate::backup::model::manifest::Manifest;
 use crate::backup::repair::overview::format_day;
 use crate::backup::repository::Repository;
 use crate::backup::store::Store;
@@ -98,13 +99,18 @@ fn upload_order(
     let snapshots = BTreeSet::from_iter(snapshots.map(|(_, id)| id.short()));
     manifests.retain(|it| sidecar::parse(it).is_some_and(|it| snapshots.contains(short_id(it.0))));
 
-    // A new version may mark a snapshot for deletion, so those that replace it come first.
-    let listed = BTreeSet::from_iter(listing.keys().filter_map(|it| Some(sidecar::parse(it)?.0)));
-    manifests.sort_by_key(|it| sidecar::parse(it).is_some_and(|it| listed.contains(it.0)));
+    // A mark for deletion follows the manifests of the snapshots that replace the marked one.
+    manifests.sort_by_cached_key(|it| !listing.contains_key(it) && is_marked(repository, it));
 
     names.extend(plan.kept.iter().map(|(kind, id)| kind.path(*id)));
     names.extend(manifests);
     names
+}
+
+/// Returns whether the local manifest at `path` marks its snapshot for deletion.
+fn is_marked(repository: &Repository, path: &str) -> bool {
+    let json = fs::read(repository.store.root().join(path)).unwrap_or_default();
+    Manifest::from_json(&json).is_ok_and(|manifest| manifest.going.is_some())
 }
 
 fn revoked_keys(repository: &Repository) -> Vec<String> {
