@@ -141,7 +141,11 @@ impl StoreRun {
         let follows_failure = self.stored.as_ref().is_some_and(|it| it.flaw.is_some());
         let command = (failure.is_some() || !follows_failure).then_some(self.command);
 
-        RunFacts { id: Some(RunId { node, number: self.number }), command, failure, is_end }
+        RunFacts { id: Some(self.id(node)), command, failure, is_end }
+    }
+
+    pub fn id(&self, node: Ino) -> RunId {
+        RunId { node, number: self.number }
     }
 
     pub fn note_snapshot(&mut self, stored: StoredStream, bytes: u64) {

@@ -215,12 +215,15 @@ impl SpooledBackups {
     ) {
         let directory = self.backup_of(node).ok_or(Refusal::NotADirectory);
         let guard = directory.and_then(|directory| self.join(directory));
-        self.runs.lock().entry(node).and_modify(|run| run.end(failure));
+        let ended = self.runs.lock().get_mut(&node).map(|run| {
+            run.end(failure);
+            run.id(node)
+        });
 
         match guard {
             Ok(guard) => commit.into_iter().for_each(|done| guard.0.request_commit(done)),
             Err(refusal) => {
-                if let Some(id) = self.run_facts(Some(node), false).id {
+                if let Some(id) = ended {
                     self.note_end_recorded(id);
                 }
                 if let Some(done) = commit {
