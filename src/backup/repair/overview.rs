@@ -8,6 +8,7 @@ use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
 use crate::backup::transfer::peers::{BucketStatus, CopyStatus, Location};
 use crate::error::Error;
+use crate::util::disk_reserve;
 use crate::util::prometheus::Page;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -155,11 +156,14 @@ impl Overview {
         local.elsewhere = status.holding != Residency::Stays;
         local.full = status.is_full
             || local.full && local.elsewhere && {
-                // A full replica takes its place back only when the whole copy fits. The sizes can
-                // be as old as the last survey, so the file that did not fit counts too.
-                let copies = places.iter().filter_map(|place| place.has.get(node));
-                let whole = copies.map(|copy| copy.bytes).max().unwrap_or_default();
-                !repository.store.has_room(whole.saturating_sub(local.bytes))
+                // A copy that was evicted for lack of space returns only when all of it fits.
+                let sizes =
+                    places.iter().filter_map(|place| place.has.get(node)).map(|copy| copy.bytes);
+                let whole = sizes.max().unwrap_or_default();
+                let disk = repository.store.root().ancestors().find(|path| path.exists());
+                disk.is_some_and(|disk| {
+                    disk_reserve::check(disk, whole.saturating_sub(local.bytes)).is_err()
+                })
             };
         local.snapshot = overview.last_good.as_ref().map(|good| good.snapshot.clone());
         local.snapshot = local.snapshot.take().filter(|snapshot| has_snapshot(snapshot));

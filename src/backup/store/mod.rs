@@ -47,7 +47,6 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const DIRECTORIES: [&str; 6] = ["data", "index", "keys", "locks", "pending", "snapshots"];
@@ -61,8 +60,6 @@ pub struct Store {
     verified_entries: verified_packs::VerifiedEntries,
     throttle: Throttle,
     residency: ResidencyState,
-    /// The size of the last file for which the disk had no room.
-    refused_bytes: AtomicU64,
     metrics: Arc<Metrics>,
 }
 
@@ -107,7 +104,6 @@ impl Store {
             verified_entries: Default::default(),
             throttle: Throttle::default(),
             residency,
-            refused_bytes: AtomicU64::new(0),
             metrics,
         })
     }
@@ -284,30 +280,14 @@ impl Store {
         write: &mut dyn FnMut(&mut File) -> io::Result<()>,
     ) -> Result<(), Error> {
         make_directory(&self.root)?;
-        self.check_room(space)?;
-
+        match space {
+            SpaceNeed::AboveReserve(length) => disk_reserve::check(&self.root, length)?,
+            SpaceNeed::InReserve(length) => disk_reserve::check_small(&self.root, length)?,
+        }
         let path = self.arrival_path(kind, id);
         let file = self.writer.put(&path, Some(id), write)?;
         self.record_verified(kind, id, &path, &file);
         remove_if_present(&self.damaged_path(id))
-    }
-
-    fn check_room(&self, space: SpaceNeed) -> Result<(), Error> {
-        let (SpaceNeed::AboveReserve(length) | SpaceNeed::InReserve(length)) = space;
-        let room = match space {
-            SpaceNeed::AboveReserve(_) => disk_reserve::check(&self.root, length),
-            SpaceNeed::InReserve(_) => disk_reserve::check_small(&self.root, length),
-        };
-
-        room.inspect_err(|_| self.refused_bytes.store(length, Ordering::Relaxed))
-    }
-
-    /// Returns whether the disk has room for `bytes`, and for the last file that did not fit.
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        let bytes = bytes.max(self.refused_bytes.load(Ordering::Relaxed));
-        let disk = self.root.ancestors().find(|path| path.exists());
-
-        disk.is_none_or(|disk| disk_reserve::check(disk, bytes).is_ok())
     }
 
     /// Records the verification of the file with metadata `read`, if it is still at `path`. A file

@@ -49,6 +49,9 @@ const MAX_PAUSE_INTERVALS: u32 = 12;
 const COMPARE_EVERY: Duration = Duration::from_secs(3600);
 /// How long one repository may start further fetches, before the others have their turn.
 const TURN: Duration = Duration::from_secs(20);
+/// The least time, in multiples of `interval`, for which a full replica leaves its place. Its
+/// stand-in needs several rounds to fetch the copy and to begin an upload to the bucket.
+const FULL_INTERVALS: u32 = 6;
 
 /// Brings this replica's repositories in line with the catalog.
 pub struct Reconciler {
@@ -89,6 +92,8 @@ pub struct ReconcilerState {
     is_behind: bool,
     /// The time of each repository's next full comparison.
     next_comparison: BTreeMap<FileId, Instant>,
+    /// When the disk last had no room for a file of each repository.
+    last_full: BTreeMap<FileId, Instant>,
     /// The snapshots of each repository that have no manifest yet.
     unrecorded: BTreeMap<FileId, PendingSnapshots>,
     /// The errors of the last round, so that each is logged only once.
@@ -129,6 +134,7 @@ impl ReconcilerState {
             fetching_since: Cell::default(),
             is_behind: false,
             next_comparison: BTreeMap::new(),
+            last_full: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
             logged_errors: BTreeSet::new(),
             replicas: Vec::new(),
@@ -297,7 +303,7 @@ impl Reconciler {
             Residency::Elsewhere => self.repositories.lay_out(host, &repository),
             _ => self.repair(host, &repository, &names, result, &mut status),
         };
-        status.is_full = outcome.as_ref().is_err_and(|error| error.errno() == libc::ENOSPC);
+        status.is_full = self.counts_as_full(id, holding, &outcome);
 
         let is_present =
             |name: &str| self.state.present.contains_key(&(host.to_owned(), name.to_owned()));
@@ -319,6 +325,23 @@ impl Reconciler {
             }
         }
         outcome.and(updated)
+    }
+
+    /// Returns whether the disk had no room in this visit, or so recently that the stand-in is to
+    /// stay. The published sizes can be too old to tell whether the copy fits again.
+    fn counts_as_full(
+        &mut self,
+        id: FileId,
+        holding: Residency,
+        visit: &Result<(), Error>,
+    ) -> bool {
+        if visit.as_ref().is_err_and(|error| error.errno() == libc::ENOSPC) {
+            self.state.last_full.insert(id, Instant::now());
+            return true;
+        }
+
+        let is_recent = |at: &Instant| at.elapsed() < self.interval * FULL_INTERVALS;
+        holding != Residency::Stays && self.state.last_full.get(&id).is_some_and(is_recent)
     }
 
     /// Fetches the files that this replica should have. A copy that awaits eviction is repaired,

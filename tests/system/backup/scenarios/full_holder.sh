@@ -1,5 +1,5 @@
 # `h` ranks first for two copies, but has no room for a new snapshot. Only `p` has the key, so `h`
-# cannot tell what it lacks. It must leave its place to `o` until it has room.
+# cannot tell what it lacks. It must leave its place to `o`, and try again only now and then.
 . "$here/../backup/scenarios/copies.sh"
 export KEEPFS_GRACE=1h
 for host in h o p; do
@@ -20,10 +20,15 @@ head -c 4M /dev/urandom | backup store vault >/dev/null
 is_handed_over() { is_ok vault o && [ "$(state vault h)" = elsewhere ]; }
 soon is_handed_over
 soon is_ok vault $KEEPFS_BUCKET
-for _ in {1..5}; do
+
+began=$SECONDS
+for _ in {1..12}; do
     echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU h.data/control | grep -q '"ok"'
-    equal "$(backup matrix --at h.data --json | jq -r '.[0].copies.h.state')" elsewhere
-done
+    sleep 0.3
+    at=h.data state vault h
+done >states
+tries=$(uniq states | grep -cvx elsewhere || :)
+((tries <= 1 + (SECONDS - began) / 30)) || fail "h took its place back $tries times: $(<states)"
 
 mount -o remount,size=100M h.data/backup
 soon is_ok vault h
