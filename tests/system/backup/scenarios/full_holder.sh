@@ -23,7 +23,7 @@ soon is_ok vault $KEEPFS_BUCKET
 
 began=$SECONDS
 for _ in {1..12}; do
-    echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU h.data/control | grep -q '"ok"'
+    catch_up_all
     sleep 0.3
     at=h.data state vault h
 done >states

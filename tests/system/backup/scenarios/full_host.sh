@@ -6,12 +6,14 @@ mount -m -t tmpfs -o size=10M,mode=700 none h.data/backup
 begin h
 node web "stream copies=2 keep='last 1'" h
 store_random web content >/dev/null
-soon is_ok web h
+catch_up_all
 
+# The sizes that the replicas have published are now out of date.
 head -c 12M /dev/urandom | backup store web >/dev/null
 is_skipped() { [ "$(state web h)" = elsewhere ]; }
 soon is_skipped
 
-store_random web content >/dev/null
+fails_with 'has shrunk' backup store web <content
+backup accept web
 soon backup prune web
 soon is_ok web h

@@ -384,7 +384,9 @@ fn a_full_replica_leaves_its_place_until_it_has_room() {
 
 #[test]
 fn a_full_host_prunes_the_snapshot_that_did_not_fit() {
-    run("replica", "full_host");
+    if has_programs(&["nc"]) {
+        run("replica", "full_host");
+    }
 }
 
 /// B50

@@ -64,11 +64,6 @@ back_up() {
     name=$(backup store $1 --json <content | jq -r .snapshot)
     mv content stored/$name
 }
-catch_up_all() {
-    for host in "${!pid[@]}"; do
-        echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU $host.data/control >/dev/null
-    done
-}
 copy_on() { echo $1.data/backup/node/$2; }
 # `p` is always a holder, because it writes the backups. Its manifests can miss a mark that has lasted
 # only for the short `grace`, so the snapshot must also be in the catalog.
