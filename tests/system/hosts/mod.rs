@@ -19,6 +19,7 @@ wait_until() { until "$@" 2>/dev/null; do sleep 0.05; done; }
 up() {
     "$@" $keepfs up k --name one --data data --listen $address >&2 &
     wait_until grep -q '^level: *[2-9]' k/.keepfs/status
+    wait_until grep -q '^session: *0x' k/.keepfs/status
 }
 "#;
 
