@@ -16,8 +16,10 @@ health() { backup status "$1" --verbose | sed -n 's/^health = //p' || :; }
 going() { backup prune "$1" >/dev/null; grep -c ^goes "$nodes/$1/prune" || :; }
 # Runs restic as a client of node $1.
 as_client() { (eval "$(backup restic "$1")"; restic --no-cache -q "${@:2}"); }
-# Has `o` do its background work now.
-catch_up() { echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU o.data/control | grep -q '"ok"'; }
+# Has host $1, or else `o`, do its background work now.
+catch_up() {
+    echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU "${1:-o}.data/control" | grep -q '"ok"'
+}
 # Runs a command as user $1, who is also in group 500.
 as() { setpriv --reuid "$1" --regid "$1" --groups 500 "${@:2}"; }
 # Succeeds if the daemon of `h` has at most $2 threads whose name begins with $1.

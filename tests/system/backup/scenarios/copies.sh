@@ -6,11 +6,7 @@ at=p.data nodes=p/backup/node
 
 end() { kill "${pid[$1]}"; wait "${pid[$1]}"; unset "pid[$1]"; }
 begin() { if [ "$1" = h ]; then start; else launch "$1"; soon is_ready "$1"; fi; }
-catch_up_all() {
-    for host in "${!pid[@]}"; do
-        echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU $host.data/control >/dev/null
-    done
-}
+catch_up_all() { for host in "${!pid[@]}"; do catch_up $host; done; }
 in_bucket() { echo "nas/keepfs/repository/$(cat "nas/keepfs/node/$1")"; }
 files() { (cd "$1" && find data index snapshots -type f | sort); }
 # Prints the state of node $1 on the replica or bucket $2. `matrix` fails while any is behind.
