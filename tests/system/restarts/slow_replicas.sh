@@ -6,12 +6,18 @@ start_jobs s
 
 # No replica answers for 2.7 s, again and again.
 left() { grep -c 'stopped following.*did not answer' s.log || :; }
+has_lease() { jq -e ".quorum and .session_left_ms $1" s/.keepfs/status.json; }
 for _ in 1 2 3; do
     kill -STOP "${pid[h]}" "${pid[o]}" "${pid[p]}"
     sleep 2.7
     never holds <(followed s) nobody
     kill -CONT "${pid[h]}" "${pid[o]}" "${pid[p]}"
-    soon sh -c 'jq -e ".session_left_ms > 6000" s/.keepfs/status.json'
+
+    # A leader that wakes reports no quorum at first, and the host may leave it for a replica that
+    # has answered. By the second renewal of the lease, the host has either moved or stayed.
+    soon has_lease '> 6000'
+    soon has_lease '< 6000'
+    soon has_lease '> 6000'
 done
 equal "$(left)" 0
 check_jobs
