@@ -128,11 +128,13 @@ fn a_failed_backup_is_an_alarm_whose_command_viewers_do_not_see() {
     cluster.sh(r#"mkdir $a/backup/node/db
         echo 'full command="false secret" period=1h alarm=1s' > $a/backup/node/db/strategy"#);
     await_overview(&cluster.console(0, Role::Admin), "the alarm and its cause show", |it| {
-        // Until the run has failed, the second problem can be that there is no backup yet.
+        // "No backup yet" comes first, and stays listed for a moment beside what replaces it. So
+        // only the two problems that last show that the list has settled.
         let alarms = it["alarms"].to_string();
         it["backups"]["failed"] == 1
             && alarms.matches("backup of db: ").count() == 2
-            && alarms.contains("secret")
+            && alarms.contains("`false secret` failed")
+            && alarms.contains("never a good backup")
     });
     let overview = cluster.console(0, Role::Viewer).get("overview", &[]);
     overview.expect(200, "open backup alarms: 2");
