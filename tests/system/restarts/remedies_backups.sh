@@ -33,6 +33,8 @@ never keepfs backup drill db
 problem 1 'db: .*secret'
 chmod 700 $nodes/db
 problem 1 'db: the node is private'
+# The status shows the old cause too, until the coordinator has written its last list.
+soon grep 'db: the node is private' o/backup/.unhealthy
 never grep secret o/.keepfs/status.json o/backup/.{advice,unhealthy}
 echo rows >secret
 cure 'keepfs backup drill'
