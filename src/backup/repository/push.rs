@@ -148,7 +148,6 @@ impl Replication {
     }
 
     /// Pushes the `files` that each peer lacks, and returns the peers' results sorted by name.
-    /// `files` must be sorted.
     ///
     /// Once `min_copies` replicas, including this one, have all files, the others are awaited only
     /// until `timeout` has passed. If it passes before that, another candidate is added and the
@@ -227,7 +226,7 @@ pub struct Queue {
 struct State {
     /// The stored files, in the order in which they were written.
     files: Vec<RepositoryFile>,
-    /// All files that need a receipt. Set when the backup has finished writing.
+    /// All files that need a receipt, sorted. Set when the backup has finished writing.
     required: Option<Arc<[FileKey]>>,
     cancelled: bool,
     is_for_prune: bool,
@@ -250,7 +249,8 @@ impl Queue {
         self.state.lock().is_for_prune = true;
     }
 
-    fn finish(&self, required: Vec<FileKey>) {
+    fn finish(&self, mut required: Vec<FileKey>) {
+        required.sort_unstable();
         self.state.lock().required = Some(required.into());
         self.changed.notify_all();
     }

@@ -283,6 +283,28 @@ fn an_offline_replica_does_not_resurrect_pruned_files() {
     assert_healthy(&world, &content(2));
 }
 
+/// B20: a peer that has none of a prune's files when that ends gets them then. The ids of the two
+/// new packs are random, so several rounds are needed to meet both of their orders.
+#[test]
+fn a_prune_sends_its_packs_to_peers_that_are_behind() {
+    let world = BackupCluster::new().without_reconcilers();
+
+    for round in 0..8 {
+        // Eight streams have enough small packs for a prune to merge them.
+        (0..8).for_each(|number| world.write(0, &bytes(1 + round * 8 + number, 1000)).unwrap());
+
+        world.network.late.lock().unwrap().extend(["b", "c"]);
+        let outcome = world.replicas[0].backup.prune("web1", b"auto keep='last 100'").unwrap();
+        let packs = outcome.leaner.unwrap().packs;
+        assert_eq!(packs.len(), 2);
+
+        for replica in 1..3 {
+            let has = |path: String| world.repository(replica).join(path).exists();
+            assert!(packs.iter().all(|pack| has(pack.kind.path(pack.id))), "{replica}: {packs:?}");
+        }
+    }
+}
+
 /// B20: the next prune cleans up after interrupted and concurrent prunes.
 #[test]
 fn the_next_prune_completes_interrupted_and_concurrent_prunes() {

@@ -22,6 +22,8 @@ pub struct Network {
     pub hung: Mutex<BTreeSet<&'static str>>,
     /// Replicas that acknowledge every push without storing it, and serve zeros for every file.
     pub liars: Mutex<BTreeSet<&'static str>>,
+    /// Replicas to which a push fails with ECONNRESET until they are asked for a receipt.
+    pub late: Mutex<BTreeSet<&'static str>>,
     /// Number of upcoming receipt requests that fail with ECONNRESET.
     pub receipt_resets: Mutex<u32>,
 }
@@ -87,6 +89,13 @@ impl Peers for FakePeers {
         while self.network.hung.lock().unwrap().contains(&*other.name) {
             std::thread::sleep(Duration::from_millis(10));
         }
+
+        if matches!(name, PeerRequest::Receipt { .. }) {
+            self.network.late.lock().unwrap().remove(&*other.name);
+        } else if self.network.late.lock().unwrap().contains(&*other.name) {
+            return Err(io::Error::from_raw_os_error(libc::ECONNRESET));
+        }
+
         let mut resets = self.network.receipt_resets.lock().unwrap();
         if *resets > 0 && matches!(name, PeerRequest::Receipt { .. }) {
             *resets -= 1;
