@@ -48,5 +48,10 @@ for n in $(seq $NIGHTS); do
     done
 done
 
+has_at_most() { (($(count $2) <= $1)) || fail "seed $SEED: $(backup list $2)"; }
 # What `keep` names stays, and at most the last failure and the good run of the day before it.
-for name in a b c d; do (($(count $name) <= 4)) || fail "seed $SEED: $(backup list $name)"; done
+for name in b d; do has_at_most 4 $name; done
+# The last day without a failure stays, and both runs of the last day whose second run succeeded and
+# of the last day on which both failed. The bound leaves out a rare case, as with seed 2280: a
+# failed run stays with an earlier good one that has exactly its names.
+for name in a c; do has_at_most 5 $name; done
