@@ -50,26 +50,28 @@ struct Submission {
 }
 
 /// The continuation of an operation. It runs once: when the result arrives or the wait is canceled.
-struct Callback<O, F, T> {
-    core: Weak<MountCore>,
+struct Callback<C, O, F, T> {
+    core: Weak<C>,
     owner: Weak<O>,
     on_result: Mutex<Option<F>>,
-    on_cancel: fn(&MountCore),
+    on_cancel: fn(&C),
     deadline: Option<Instant>,
     result_type: PhantomData<fn(T)>,
 }
 
 /// A [`Callback`] with its closure type erased.
 trait Completable<O, T>: Send + Sync {
-    /// Runs the callback. Returns the result in `Err` if the callback has already run.
+    /// Runs the callback. Returns the result in `Err` if the wait was canceled, and in that case
+    /// only after `on_cancel` has returned.
     fn complete(&self, owner: &Arc<O>, answer: Outcome<T>) -> Result<(), Outcome<T>>;
 }
 
 type OnAnswer<O> = Box<dyn FnOnce(&Arc<O>, Answer) + Send>;
 type Outcome<T> = Result<T, Failure>;
 
-impl<O, F, T> Completable<O, T> for Callback<O, F, T>
+impl<C, O, F, T> Completable<O, T> for Callback<C, O, F, T>
 where
+    C: Send + Sync,
     O: Send + Sync,
     F: FnOnce(&Arc<O>, Outcome<T>) + Send,
 {
@@ -83,19 +85,24 @@ where
     }
 }
 
-impl<O, F, T> Cancellable for Callback<O, F, T>
+impl<C, O, F, T> Cancellable for Callback<C, O, F, T>
 where
+    C: Send + Sync,
     O: Send + Sync,
     F: FnOnce(&Arc<O>, Outcome<T>) + Send,
 {
     fn cancel(&self) {
-        let on_result = self.on_result.lock().take();
-        if let (Some(core), Some(owner), Some(on_result)) =
-            (self.core.upgrade(), self.owner.upgrade(), on_result)
-        {
-            (self.on_cancel)(&core);
-            on_result(&owner, Err(Failure::Unknown));
-        }
+        let Some(core) = self.core.upgrade() else { return };
+        let Some(owner) = self.owner.upgrade() else { return };
+
+        // A late result undoes what `on_cancel` records. The lock is therefore held until
+        // `on_cancel` returns, which keeps `complete` from returning earlier.
+        let mut slot = self.on_result.lock();
+        let Some(on_result) = slot.take() else { return };
+        (self.on_cancel)(&core);
+        drop(slot);
+
+        on_result(&owner, Err(Failure::Unknown));
     }
 }
 
@@ -529,5 +536,53 @@ fn takes_lock(command: &Command) -> bool {
     match command {
         Command::Create(create) => create.ticket.is_some(),
         command => matches!(command, Command::Lock(_) | Command::JoinQueue { .. }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crossbeam_channel::{Sender, unbounded};
+    use std::thread;
+    use std::time::Duration;
+
+    /// Stands for the mount in a cancellation that pauses before it records anything.
+    struct SlowCore {
+        began: Sender<()>,
+        is_recorded: Mutex<bool>,
+    }
+
+    impl SlowCore {
+        fn record(&self) {
+            self.began.send(()).unwrap();
+            thread::sleep(Duration::from_millis(200));
+            *self.is_recorded.lock() = true;
+        }
+    }
+
+    #[test]
+    fn a_late_result_waits_until_the_cancellation_is_recorded() {
+        let (began, has_begun) = unbounded();
+        let core = Arc::new(SlowCore { began, is_recorded: Mutex::new(false) });
+        let answers = Arc::new(Mutex::new(Vec::new()));
+        let on_result = |answers: &Arc<Mutex<Vec<Outcome<()>>>>, it| answers.lock().push(it);
+        let callback = Callback {
+            core: Arc::downgrade(&core),
+            owner: Arc::downgrade(&answers),
+            on_result: Mutex::new(Some(on_result)),
+            on_cancel: SlowCore::record,
+            deadline: None,
+            result_type: PhantomData,
+        };
+
+        thread::scope(|scope| {
+            scope.spawn(|| callback.cancel());
+            has_begun.recv_timeout(Duration::from_secs(60)).unwrap();
+
+            assert_eq!(callback.complete(&answers, Ok(())), Err(Ok(())));
+            assert!(*core.is_recorded.lock());
+        });
+
+        assert_eq!(*answers.lock(), [Err(Failure::Unknown)]);
     }
 }
