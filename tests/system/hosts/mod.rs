@@ -45,7 +45,9 @@ pub fn run_in_namespace(script: &str) -> Option<String> {
 fn a_process_hidden_by_hidepid_counts_as_alive_until_it_exits() {
     let script = r#"mount -t proc -o hidepid=2,gid=54321 proc /proc
         blind='setpriv --bounding-set -sys_ptrace'
-        $blind $keepfs up k --name one --data data --listen $address 2>&1 | grep -o '(hidepid)'
+        $blind $keepfs up k --name one --data data --listen $address 2> log || echo "exit $?"
+        # If the mount is refused before the first commit, a warning names the cause as well.
+        grep '^keepfs: ' log | grep -o '(hidepid)'
         up $blind env KEEPFS_MOUNT_OPTIONS=noallow_other; daemon=$!
         $blind $keepfs doctor k/lock | grep -o 'warning .*(hidepid)' | cut -d ' ' -f 1
 
@@ -64,7 +66,7 @@ fn a_process_hidden_by_hidepid_counts_as_alive_until_it_exits() {
         wait_until sh -c "grep -ho 'hidepid hides' $n/snapshots/*/manifest"
     "#;
     let Some(output) = run_in_namespace(script) else { return };
-    assert_eq!(output, "(hidepid)\nwarning\ngranted\nme\nhidepid hides\n");
+    assert_eq!(output, "exit 1\n(hidepid)\nwarning\ngranted\nme\nhidepid hides\n");
 }
 
 #[test]
