@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 /// A local failure. Its `Display` text is meant for the user.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// An I/O error on a file or directory. `attempt` is the operation that failed, such as "read".
     #[error("cannot {attempt} {}: {source}", path.display())]

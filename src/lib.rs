@@ -15,6 +15,7 @@
 //! |---|---|
 //! | run a replica | [`node`] |
 //! | follow a cluster from a host that is not a replica | [`observer`] |
+//! | parse the join token of such a host | [`peers::identity`] |
 //! | read, write, watch and lock files by path | [`client`] |
 //! | submit commands, hold a session and follow the change feed | [`cluster`] |
 //! | mount the tree with FUSE | [`mount`] |
@@ -83,41 +84,56 @@ pub mod limits;
 pub mod mount;
 pub mod node;
 pub mod observer;
+pub mod peers;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod tree;
 
-// Hidden modules, here and inside the modules above, are not API. They are public because the
-// `keepfs` program, the tests or the benchmarks use them, or because an earlier release offered
-// their items. Those items keep working, but new programs should not use them.
-#[doc(hidden)]
-pub mod backup;
-#[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
-pub mod disk;
-#[doc(hidden)]
-pub mod peers;
-#[doc(hidden)]
-pub mod procfs;
-#[doc(hidden)]
-pub mod replica;
-#[doc(hidden)]
-pub mod session;
-#[doc(hidden)]
-pub mod util;
-
 mod admin;
-mod compat;
+mod cli;
 mod console;
 mod daemon;
+mod edits;
 mod http;
 mod migration;
 mod report;
 mod zookeeper;
 
+// Internal too, but the tests and the benchmarks reach them through the feature `testing`.
+#[cfg(feature = "testing")]
+pub mod backup;
+#[cfg(not(feature = "testing"))]
+mod backup;
+#[cfg(feature = "testing")]
+pub mod backup_api;
+#[cfg(not(feature = "testing"))]
+mod backup_api;
+#[cfg(feature = "testing")]
+pub mod disk;
+#[cfg(not(feature = "testing"))]
+mod disk;
+#[cfg(feature = "testing")]
+pub mod procfs;
+#[cfg(not(feature = "testing"))]
+mod procfs;
+#[cfg(feature = "testing")]
+pub mod replica;
+#[cfg(not(feature = "testing"))]
+mod replica;
+#[cfg(feature = "testing")]
+pub mod session;
+#[cfg(not(feature = "testing"))]
+mod session;
+#[cfg(feature = "testing")]
+pub mod util;
+#[cfg(not(feature = "testing"))]
+mod util;
+
+/// The entry of the `keepfs` binary.
 #[doc(hidden)]
-pub use crate::compat::root::*;
+pub use cli::main;
+#[cfg(feature = "testing")]
+pub use cli::main_as;
 #[cfg(feature = "testing")]
 pub use daemon::run_daemon;
 

@@ -36,9 +36,6 @@
 //! - Backup reports, snapshot downloads: One refresh for each of 17 cached reports; 8 per replica
 //! - Cached snapshot listings: 65,536 entries, or the one listing being read
 
-#[doc(hidden)]
-pub use crate::compat::limits::*;
-
 /// The maximum length of an entry's name, in bytes. This is POSIX `NAME_MAX`; the kernel rejects
 /// longer names itself.
 pub const NAME_BYTES_MAX: usize = 255;

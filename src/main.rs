@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    keepfs::cli::main()
+    keepfs::main()
 }

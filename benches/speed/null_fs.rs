@@ -3,9 +3,9 @@
 
 use fuser::{
     Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
-    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyWrite, Request, TimeOrNow, WriteFlags,
+    InitFlags, KernelConfig, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags,
+    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
 use keepfs::error::Error;
 use parking_lot::Mutex;
@@ -82,9 +82,9 @@ impl Nodes {
         attributes
     }
 
-    fn create(&mut self, parent: INodeNo, name: &OsStr, kind: FileType, mode: u32) -> FileAttr {
+    fn create(&mut self, parent: INodeNo, name: &OsStr, kind: FileType, mode: Mode) -> FileAttr {
         self.last += 1;
-        let attributes = self.insert(INodeNo(self.last), kind, (mode & 0o7777) as u16);
+        let attributes = self.insert(INodeNo(self.last), kind, mode.bits());
         self.link(parent, name, attributes.ino);
         attributes
     }
@@ -148,24 +148,16 @@ impl Filesystem for NullFs {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<fuser::BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, mtime, .. } = changes;
         let mut nodes = self.0.lock();
         let Some(node) = nodes.nodes.get_mut(&ino) else { return reply.error(Errno::ENOENT) };
         let attributes = &mut node.attributes;
-        attributes.perm = mode.map_or(attributes.perm, |mode| (mode & 0o7777) as u16);
+        attributes.perm = mode.map_or(attributes.perm, |mode| mode.bits());
         attributes.uid = uid.unwrap_or(attributes.uid);
         attributes.gid = gid.unwrap_or(attributes.gid);
         attributes.mtime = match mtime {
@@ -185,8 +177,10 @@ impl Filesystem for NullFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let attributes = self.0.lock().create(parent, name, FileType::Directory, mode);
@@ -198,9 +192,12 @@ impl Filesystem for NullFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let attributes = self.0.lock().create(parent, name, FileType::RegularFile, mode);
@@ -234,6 +231,7 @@ impl Filesystem for NullFs {
         new_parent: INodeNo,
         new_name: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let mut nodes = self.0.lock();
@@ -243,7 +241,7 @@ impl Filesystem for NullFs {
         reply.ok();
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(0), kept());
     }
 
@@ -310,7 +308,7 @@ impl Filesystem for NullFs {
         mut reply: ReplyDirectoryPlus,
     ) {
         for (position, name, entry) in self.0.lock().list(ino, offset) {
-            if reply.add(entry.ino, position, name, &TTL, entry, Generation(0)) {
+            if reply.add(position, name, &TTL, entry, Generation(0)) {
                 break;
             }
         }

@@ -2,14 +2,13 @@
 
 use super::socket_path::ROOT_RUN_DIRECTORY;
 use super::{
-    LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, TIMES, VERSION, Verb, ZONE,
-    socket_path,
+    LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, TIMES, Verb, ZONE, socket_path,
+    versions,
 };
 use crate::admin::{find_mount, start_hint};
 use crate::backup::restore::CallerTimes;
 use crate::backup::run::RELEASE;
 use crate::cluster::Status;
-use crate::cluster::history::FullStatus;
 use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::observer::state::State;
@@ -196,7 +195,7 @@ impl Daemon {
         self.call(verb, arguments, Some(REPLY_TIMEOUT)).map(|(answer, _)| answer)
     }
 
-    pub(crate) fn status(&self) -> Result<FullStatus, Error> {
+    pub(crate) fn status(&self) -> Result<Status, Error> {
         self.call(Verb::Status, Value::Null, Some(STATUS_TIMEOUT)).map(|(status, _)| status)
     }
 
@@ -238,10 +237,12 @@ impl Daemon {
     ) -> Result<impl BufRead, Error> {
         let failed = |error| self.connection_error(error);
         let Daemon::Local(socket) = self else { return Err(failed(ErrorKind::Unsupported.into())) };
-        let mut reader = BufReader::new(socket_path::connect(socket).map_err(failed)?);
-        let request = Request { version: VERSION, verb: verb.name().to_owned(), arguments };
-        let written = writeln!(reader.get_mut(), "{}", serde_json::json!(request));
-        self.parse_reply::<()>(&read_reply(&mut reader, written).map_err(failed)?)?;
+        let ((), mut reader) = self.negotiate(verb, arguments, |request| {
+            let mut reader = BufReader::new(socket_path::connect(socket)?);
+            let written = writeln!(reader.get_mut(), "{}", serde_json::json!(request));
+            Ok((read_reply(&mut reader, written)?, reader))
+        })?;
+
         send(reader.get_mut()).map_err(failed)?;
         reader.get_ref().shutdown(Shutdown::Write).map_err(failed)?;
         Ok(reader)
@@ -253,9 +254,7 @@ impl Daemon {
         mut arguments: Value,
         timeout: Option<Duration>,
     ) -> Result<(T, BodyReader), Error> {
-        if let Some(arguments) =
-            arguments.as_object_mut().filter(|_| verb.name().starts_with("backup."))
-        {
+        if let Some(arguments) = arguments.as_object_mut().filter(|_| verb.is_of_backup()) {
             let now = moment::OF_COMMAND.get().cloned().unwrap_or_else(moment::now);
             let mut times = CallerTimes::default();
             for text in
@@ -268,31 +267,38 @@ impl Daemon {
             arguments.insert(ZONE.into(), moment::own_zone_name().into());
         }
 
-        let (line, body) = self
-            .exchange(verb, arguments, timeout)
-            .map_err(|error| self.connection_error(error))?;
-        Ok((self.parse_reply(&line)?, body))
+        self.negotiate(verb, arguments, |request| self.exchange(request, timeout))
     }
 
-    fn parse_reply<T: DeserializeOwned>(&self, line: &[u8]) -> Result<T, Error> {
+    /// Sends a request through `exchange`, which returns the reply line and the rest of the stream.
+    fn negotiate<T: DeserializeOwned, S>(
+        &self,
+        verb: Verb,
+        arguments: Value,
+        exchange: impl Fn(&Request) -> io::Result<(Vec<u8>, S)>,
+    ) -> Result<(T, S), Error> {
         let parse_error =
             |error| Error::Other(format!("{self}: cannot parse the daemon's reply: {error}"));
-        let reply: Reply = serde_json::from_slice(line).map_err(parse_error)?;
-        match reply.outcome {
-            Outcome::Ok(value) => serde_json::from_value(value).map_err(parse_error),
-            Outcome::Error(text) => Err(Error::Other(text)),
+        let send = |request: &Request| -> Result<(Reply, S), Error> {
+            let (line, stream) = exchange(request).map_err(|error| self.connection_error(error))?;
+            Ok((serde_json::from_slice(&line).map_err(parse_error)?, stream))
+        };
+
+        match versions::negotiate(self, verb, arguments, send)? {
+            (Outcome::Ok(value), stream) => {
+                Ok((serde_json::from_value(value).map_err(parse_error)?, stream))
+            }
+            (Outcome::Error(text), _) => Err(Error::Other(text)),
         }
     }
 
     /// Connects and sends the request. Returns the raw reply line and the rest of the stream.
     fn exchange(
         &self,
-        verb: Verb,
-        arguments: Value,
+        request: &Request,
         timeout: Option<Duration>,
     ) -> io::Result<(Vec<u8>, BodyReader)> {
-        let request = Request { version: VERSION, verb: verb.name().to_owned(), arguments };
-        let mut line = serde_json::to_vec(&request)?;
+        let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         // The daemon rejects a caller without reading its request, so the write can fail although a
         // reply is waiting. Report a write error only if there is no reply.

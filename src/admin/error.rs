@@ -13,6 +13,11 @@ pub enum AdminError {
          keepfs binary as the daemon"
     )]
     OtherVersion(u32),
+    #[error(
+        "this command is of a keepfs older than 0.1.9, which this daemon does not serve: upgrade \
+         it to 0.1.9 or later"
+    )]
+    OldClient,
     #[error("this daemon does not support the request \"{0}\"; it may be another version")]
     UnknownVerb(String),
     #[error("invalid arguments: {0}")]
@@ -30,7 +35,7 @@ pub enum AdminError {
     Io(#[from] std::io::Error),
 }
 
-/// The released methods of a node give their reasons as text.
+/// The methods of a node give their reasons as text.
 impl From<String> for AdminError {
     fn from(why: String) -> AdminError {
         AdminError::Refused(why)

@@ -4,7 +4,6 @@
 //! with a timeout.
 
 use crate::cluster::Status;
-use crate::cluster::history::FullStatus;
 use crate::error::Error;
 use crate::procfs::mountinfo;
 use crate::util::escape;
@@ -135,7 +134,10 @@ pub fn resolved(path: &Path) -> Result<PathBuf, Error> {
 
 /// Returns the cluster status reported by the daemon that serves `mount`.
 pub fn status(mount: &Path) -> Result<Status, Error> {
-    full_status(mount).map(|full| full.status)
+    let text = read_control(mount, "status.json")?;
+    serde_json::from_slice(&text).map_err(|error| {
+        Error::Other(format!("{}: cannot parse the status: {error}", mount.display()))
+    })
 }
 
 /// Returns an observer's mount point, if this host has only such mounts.
@@ -158,14 +160,6 @@ pub(super) fn is_of_other_user(mount: &Path) -> bool {
 /// Returns whether this user lacks the permission to enter `directory`.
 pub(crate) fn is_denied(directory: &Path) -> bool {
     fs::metadata(directory.join(".")).is_err_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
-}
-
-/// Like [`status`], with the reach of the history.
-pub fn full_status(mount: &Path) -> Result<FullStatus, Error> {
-    let text = read_control(mount, "status.json")?;
-    serde_json::from_slice(&text).map_err(|error| {
-        Error::Other(format!("{}: cannot parse the status: {error}", mount.display()))
-    })
 }
 
 /// Reads `MOUNT/.keepfs/NAME`. Fails if the mount hangs, is dead, or is not a keepfs.

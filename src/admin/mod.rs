@@ -7,12 +7,13 @@
 //! A connection carries one request and one reply, each a line of JSON:
 //!
 //! ```text
-//! {"version":1,"verb":"member.remove","arguments":{"member":"web2"}}
-//! {"version":1,"ok":...}    or    {"version":1,"error":"a message"}
+//! {"version":2,"verb":"member.remove","arguments":{"member":"web2"}}
+//! {"version":2,"ok":...}    or    {"version":2,"error":"a message"}
 //! ```
 //!
 //! A streaming request, such as `backup.read`, sends its body after the reply line. The client and
-//! the daemon can be of different releases, so verbs and JSON fields must stay compatible.
+//! the daemon can be of different releases, so verbs and JSON fields must stay compatible with
+//! the last release. [`versions`] refuses those before it.
 //!
 //! Each [`Verb`] has a handler function. A handler runs on its connection's
 //! thread, so a slow request never blocks the replica.
@@ -29,10 +30,10 @@ mod server;
 mod socket_path;
 pub(crate) mod start_hint;
 mod verb;
+mod versions;
 
 pub use client::Daemon;
-pub(crate) use handlers::backup::{AssessedRow, ListedSnapshot};
-pub use handlers::backup::{JobResult, ReadHeader, StatusRow};
+pub use handlers::backup::{JobResult, ReadHeader, SnapshotRow};
 pub use handlers::keys::{NewKeyReply, ResticLogin};
 pub use handlers::rebuild::RebuildHeader;
 pub(crate) use handlers::removal::RemovalEvent;
@@ -49,7 +50,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// The protocol version, sent in every request and reply.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Maximum size of a request line, in bytes.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a reply line, in bytes. Large enough for a listing of 100,000 locks.
@@ -59,7 +60,7 @@ const REPLY_BYTES_MAX: u64 = 256 << 20;
 const SERVICE: Endpoint<(), ()> = Endpoint::new("control", Duration::from_secs(5));
 /// The argument of a backup request that names the caller's time zone.
 const ZONE: &str = "zone";
-/// The argument that has the times as the caller has read them, from release 0.1.5 on.
+/// The argument that has the times as the caller has read them.
 const TIMES: &str = "times";
 /// Name of the socket, or of the link to it, in a data directory.
 const LINK: &str = "control";

@@ -2,13 +2,14 @@
 //! command with `--cluster` need not fetch the tree.
 //!
 //! The service gives no rights: only a host that may read everything can call it. If the replica
-//! declines, or lacks the service, the command runs [`Query::answer`] on a tree of its own.
+//! declines or does not answer, the command runs [`Query::answer`] on a tree of its own.
 
 use crate::client::{Files, Owner};
 use crate::cluster::Cluster;
-use crate::cluster::graft::{Caller, current_tree};
-use crate::cluster::history::{Action, FullStatus, Output, Request, Viewer};
-use crate::cluster::saved_tree::SavedTree;
+use crate::cluster::Status;
+use crate::edits::graft::{Caller, current_tree};
+use crate::edits::history::{Action, Output, Request, Viewer};
+use crate::edits::saved_tree::SavedTree;
 use crate::mount::control::{ControlFile, Listings};
 use crate::node::Node;
 use crate::observer::ObserverConfig;
@@ -32,7 +33,7 @@ const RUNNING_MAX: usize = 8;
 /// A variant's position is its wire tag. Its comment names the blocks of the answer.
 #[derive(Encode, Decode)]
 pub(crate) enum Query {
-    /// A [`FullStatus`] as JSON.
+    /// A [`Status`] as JSON.
     Status,
     /// The path without symbolic links, and then the listing of all locks for a user.
     Locks { path: Vec<u8>, json: bool, uid: u32 },
@@ -72,7 +73,7 @@ impl Query {
         };
 
         match self {
-            Query::Status => emit(&serde_json::to_vec(&FullStatus::of(&**cluster))?),
+            Query::Status => emit(&serde_json::to_vec(&Status::examine(&**cluster))?),
             Query::Locks { path, json, uid } => {
                 let files = Files::new(cluster.clone(), Owner { uid: *uid, gid: 0, umask: 0 });
                 let path = Path::new("/").join(OsStr::from_bytes(path));

@@ -4,11 +4,11 @@
 //! requested by mount(8), and each has its own session.
 
 use crate::backup::Backup;
+use crate::backup_api::snapshots::SnapshotStore;
+use crate::backup_api::streams::StreamStore;
 use crate::cluster::Cluster;
 use crate::cluster::kept_session::{KeepsSession, KeptSession};
 use crate::cluster::mount_host::LostLock;
-use crate::cluster::snapshots::SnapshotStore;
-use crate::cluster::streams::StreamStore;
 use crate::config::Config;
 use crate::error::Error;
 use crate::mount::keeper::{MountRequest, Predecessor, Predecessors};

@@ -4,7 +4,7 @@
 use super::error::AdminError;
 use super::handlers::{self, AdminRequest, BodyWriter, Caller};
 use super::{
-    LINK, Outcome, REQUEST_BYTES_MAX, Reply, Request, SERVICE, VERSION, Verb, socket_path,
+    LINK, Outcome, REQUEST_BYTES_MAX, Reply, Request, SERVICE, VERSION, Verb, socket_path, versions,
 };
 use crate::admin::served_mounts::ServedMounts;
 use crate::backup::Backup;
@@ -269,13 +269,12 @@ fn handle_request<'a>(
     }
 }
 
-/// Returns the verb and the arguments of a request of this protocol version.
+/// Returns the verb and the arguments of a request from a supported release.
 fn parse_request(line: &[u8]) -> Result<(Verb, Value), AdminError> {
-    let Request { version, verb, arguments } =
-        serde_json::from_slice(line).map_err(AdminError::Malformed)?;
-    if version != VERSION {
-        return Err(AdminError::OtherVersion(version));
-    }
+    let request = serde_json::from_slice(line).map_err(AdminError::Malformed)?;
+    versions::check_client(&request)?;
+
+    let Request { verb, arguments, .. } = request;
     Ok((Verb::named(&verb).ok_or(AdminError::UnknownVerb(verb))?, arguments))
 }
 
@@ -302,7 +301,7 @@ mod tests {
 
         for (line, cause) in [
             ("status", "not a request"),
-            (r#"{"version":2,"verb":"status"}"#, "version 1 of the control protocol, not 2"),
+            (r#"{"version":3,"verb":"status"}"#, "version 2 of the control protocol, not 3"),
             (r#"{"version":1,"verb":"later"}"#, r#"does not support the request "later""#),
         ] {
             assert!(parse(line).unwrap_err().contains(cause), "{line}");

@@ -1,7 +1,7 @@
 //! What this host is set up to run, and advice for a command that finds no running daemon.
 
 use super::find_mount;
-use crate::config::{DEFAULT_FILE, DaemonConfig, Flags};
+use crate::config::{Config, DEFAULT_FILE, Flags};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -56,14 +56,14 @@ impl HostService {
 
     fn replica() -> Option<HostService> {
         let file = Some(Path::new(DEFAULT_FILE)).filter(|file| file.exists())?;
-        let settings = DaemonConfig::examine(Some(file), std::iter::empty(), Flags::default());
+        let settings = Config::examine(Some(file), std::iter::empty(), Flags::default());
 
         Some(HostService {
             file: DEFAULT_FILE,
             hint: "as root, start this host's replica with `systemctl start keepfs` or \
                    `keepfs serve`",
-            name: settings.as_ref().ok().and_then(|it| it.config.core.name.clone()),
-            mount: settings.ok().and_then(|it| it.config.core.mount),
+            name: settings.as_ref().ok().and_then(|it| it.config.name.clone()),
+            mount: settings.ok().and_then(|it| it.config.mount),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The kinds of admin requests, and their names in the protocol.
 
-/// Defines [`Verb`] from each variant and its name. The names are released, and cannot change.
+/// Defines [`Verb`] from each variant and its name.
 macro_rules! verbs {
     ($($(#[$condition:meta])? $variant:ident = $name:literal,)*) => {
         /// The kind of an admin request.
@@ -14,6 +14,11 @@ macro_rules! verbs {
                 match self {
                     $($(#[$condition])? Verb::$variant => $name,)*
                 }
+            }
+
+            /// Returns whether its arguments come with the caller's times and time zone.
+            pub(super) fn is_of_backup(self) -> bool {
+                self.name().starts_with("backup.")
             }
 
             /// Returns `None` for a verb of another version.

@@ -6,10 +6,9 @@
 use super::catalog::{SNAPSHOTS, text_files};
 use super::ingest::writer::Writer;
 use super::model::manifest::Manifest;
-use super::model::writer::Attribution;
 use super::run::requests::forwarded::{CANCEL, DRILL, PRUNE, RUN};
 use super::strategy::parse_tasks;
-use crate::cluster::streams::RESTORE;
+use crate::backup_api::streams::RESTORE;
 use crate::peers::identity::Role;
 use crate::peers::rpc::call::Call;
 use crate::tree::{Ino, ObserverId, Reach, Tree, is_tree_node_name};
@@ -197,7 +196,7 @@ fn has_written_latest(tree: &Tree, node: Ino, observer: ObserverId<'_>) -> bool 
     let Ok(manifest) = Manifest::from_json(&json) else { return false };
 
     // Its name may have passed to another host since.
-    let is_by_certificate = match Attribution::of(&json).certificate {
+    let is_by_certificate = match manifest.certificate {
         Some(number) => number == observer.key,
         None => manifest.separate_writer() == Some(observer.name),
     };

@@ -113,12 +113,8 @@ pub mod transfer;
 mod truncation;
 mod wiring;
 
-#[doc(hidden)]
-pub use crate::compat::backup::*;
-
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::tree::TrustedHosts;
 use crate::util::threads::ThreadGroup;
 use catalog::Catalog;
 use engine::Engine;
@@ -145,7 +141,6 @@ use transfer::s3;
 
 pub(crate) use catalog::vault::NewKey;
 pub(crate) use gc::forget::{ForgetMode, Forgotten};
-pub use gc::prune::Outcome;
 pub use passwords::NewSecret;
 pub use rest::login::Login;
 pub use restic::RusticEngine;
@@ -217,19 +212,8 @@ pub struct Backup {
 
 impl Backup {
     /// Starts the service for the replica whose data directory is `data`. It serves the
-    /// repositories under `DATA/backup` to the mount and to peers.
-    pub fn start(
-        replicas: Replicas,
-        data: &Path,
-        config: BackupConfig,
-    ) -> Result<Arc<Backup>, Error> {
-        let backup = Backup::start_with_key_file(replicas, data, config, data.join("key"))?;
-        backup.start_abandoned_hooks()?;
-        Ok(backup)
-    }
-
-    /// Like [`Backup::start`], with the path of the cluster's key file, which backups of paths
-    /// exclude. [`Backup::start_abandoned_hooks`] must follow.
+    /// repositories under `DATA/backup` to the mount and to peers. Backups of paths exclude the
+    /// cluster's `key_file`. [`Backup::start_abandoned_hooks`] must follow.
     pub(crate) fn start_with_key_file(
         replicas: Replicas,
         data: &Path,
@@ -259,17 +243,6 @@ impl Backup {
         remote::register_service(&bulk, &backup, cluster);
         inspect::register_service(&bulk, &backup);
         Ok(backup)
-    }
-
-    /// Like [`Backup::start`], with a custom catalog, network and engine. Schedules no backups.
-    pub fn start_with(
-        root: &Path,
-        catalog: Arc<dyn Catalog>,
-        peers: Arc<dyn Peers>,
-        engine: Arc<dyn Engine>,
-        config: BackupConfig,
-    ) -> Result<Arc<Backup>, Error> {
-        Backup::with_parts(root, catalog, peers, engine, None, &config).map(Arc::new)
     }
 
     /// Returns the client in whose session backups run, if they do.
@@ -336,17 +309,6 @@ impl Backup {
         self.runs.as_ref().map(|runs| runs.preview(node, may_search)).unwrap_or_default()
     }
 
-    /// Forgets and prunes a node's snapshots by the retention rules in `strategy`, which is the
-    /// text of a strategy file.
-    pub fn prune(&self, node: &str, strategy: &[u8]) -> Result<Outcome, Error> {
-        let rules: Vec<_> =
-            strategy::parse_tasks(strategy, &|_| None).into_iter().filter_map(Result::ok).collect();
-
-        // A prune reads packs that another replica's prune may have made obsolete meanwhile.
-        let _pause = self.write_locks.pause_gc(node);
-        self.pruner.prune(node, &rules, &TrustedHosts::default(), true).map(|(outcome, _)| outcome)
-    }
-
     /// Returns a closure that verifies the snapshots that `target` selects. It stops at the first
     /// one with lost data.
     pub fn verifier(
@@ -381,10 +343,7 @@ impl Backup {
     }
 
     /// Returns the current status of one node or of all, sorted by name.
-    pub(crate) fn assess(
-        &self,
-        node: Option<&str>,
-    ) -> Result<Vec<(run::NodeStatus, run::status::summary::Assessment)>, Error> {
+    pub(crate) fn assess(&self, node: Option<&str>) -> Result<Vec<run::NodeStatus>, Error> {
         let missing = || Error::Backup("the backup scheduler is not running".into());
         Ok(run::status::summary::assess(&self.survey().ok_or_else(missing)?, node))
     }

@@ -1,14 +1,14 @@
 //! The server for peers' backup requests: it receives and serves files, inventories and receipts.
 
 use super::catalog::{Catalog, sidecar};
-use super::file_id::FileId;
+use super::file_id::{FileId, FileKind};
 use super::gc::references;
 use super::ingest::commit::Recorded;
 use super::metrics::Metrics;
 use super::repository::Repositories;
 use super::store::registry::StoreRegistry;
 use super::store::{Residency, Store};
-use super::transfer::peers::{PeerRequest, RepackRequest};
+use super::transfer::peers::PeerRequest;
 use super::transfer::receipt::{self, Inventory};
 use crate::error::Error;
 use crate::peers::rpc::bulk::BulkHandler;
@@ -62,20 +62,23 @@ impl BulkHandler for Service {
         length: u64,
         data: &mut dyn Read,
     ) -> io::Result<Vec<u8>> {
-        if let Some(RepackRequest::Pack { repository, pack }) = RepackRequest::parse(name) {
-            let store = self.stores.get(repository).map_err(to_peer_error)?;
-            store.receive_repacked(pack, length, data).map_err(to_peer_error)?;
-            self.metrics.add_received();
-            return Ok(Vec::new());
-        }
         let name = PeerRequest::parse(name).map_err(io::Error::other)?;
         let repository = name
             .repository()
             .ok_or_else(|| io::Error::other("the repository list can only be fetched"))?;
         let store = self.stores.get(repository).map_err(to_peer_error)?;
+        let discard = |data: &mut dyn Read| {
+            io::copy(&mut data.take(length), &mut io::sink()).map(|_| Vec::new())
+        };
+
         match name {
-            PeerRequest::File { kind, id, .. } if store.proven(kind, id).is_some() => {
-                io::copy(&mut data.take(length), &mut io::sink())?;
+            PeerRequest::File { kind, id, .. } if store.proven(kind, id).is_some() => discard(data),
+            PeerRequest::Repacked { pack, .. } if store.proven(FileKind::Pack, pack).is_some() => {
+                discard(data)
+            }
+            PeerRequest::Repacked { pack, .. } => {
+                store.receive_repacked(pack, length, data).map_err(to_peer_error)?;
+                self.metrics.add_received();
                 Ok(Vec::new())
             }
             PeerRequest::File { kind, id, .. } => {
@@ -103,6 +106,7 @@ impl BulkHandler for Service {
             PeerRequest::Inventory { .. }
             | PeerRequest::Keys { .. }
             | PeerRequest::Needs { .. }
+            | PeerRequest::RepackRoom { .. }
             | PeerRequest::Repositories => {
                 Err(io::Error::other("this resource can only be fetched"))
             }
@@ -117,12 +121,6 @@ impl BulkHandler for Service {
         length: u64,
     ) -> io::Result<(u64, Box<dyn Read + Send>)> {
         let store = |repository| self.stores.existing(repository).map_err(to_peer_error);
-        if let Some(RepackRequest::Room { repository }) = RepackRequest::parse(name) {
-            let room = disk_reserve::for_repacking(store(repository)?.root())
-                .map_err(to_peer_error)?
-                .to_string();
-            return Ok((room.len() as u64, Box::new(Cursor::new(room))));
-        }
         let name = PeerRequest::parse(name).map_err(io::Error::other)?;
         let text = |text: String| -> (Box<dyn ReadSeek>, u64) {
             let size = text.len() as u64;
@@ -149,8 +147,14 @@ impl BulkHandler for Service {
                     sidecar::read(&*store(repository)?, repository).map_err(to_peer_error)?;
                 text(serde_json::to_string(&sidecar).map_err(io::Error::other)?)
             }
-            PeerRequest::Receipt { .. } | PeerRequest::Stays { .. } => {
-                return Err(io::Error::other("a receipt request must be pushed"));
+            PeerRequest::RepackRoom { repository } => {
+                let room = disk_reserve::for_repacking(store(repository)?.root());
+                text(room.map_err(to_peer_error)?.to_string())
+            }
+            PeerRequest::Receipt { .. }
+            | PeerRequest::Stays { .. }
+            | PeerRequest::Repacked { .. } => {
+                return Err(io::Error::other("this resource can only be pushed"));
             }
             PeerRequest::Keys { repository } => {
                 let keys = store(repository)?.keys().map_err(to_peer_error)?;

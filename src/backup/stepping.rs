@@ -1,17 +1,54 @@
-//! Lets tests run and pause the background work, and keep a catalog in memory.
+//! Lets tests start the service, run and pause its background work, and keep a catalog in memory.
 
-use super::Backup;
-use super::catalog::TreeCatalog;
+use super::catalog::{Catalog, TreeCatalog};
+use super::engine::Engine;
+use super::gc::prune::Outcome;
 use super::recovery::offline::OfflineCluster;
+use super::transfer::peers::{Peers, Replicas};
+use super::{Backup, BackupConfig, strategy};
 use crate::cluster::{Cluster, Failure};
 use crate::error::Error;
 use crate::peers::identity::{Keyring, Secret};
-use crate::tree::{Command, Stamp, Tree};
+use crate::tree::{Command, Stamp, Tree, TrustedHosts};
 use crate::util::clock::wall_clock;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Backup {
+    /// Starts the service as a daemon does, with the key file `DATA/key`.
+    pub fn start(
+        replicas: Replicas,
+        data: &Path,
+        config: BackupConfig,
+    ) -> Result<Arc<Backup>, Error> {
+        let backup = Backup::start_with_key_file(replicas, data, config, data.join("key"))?;
+        backup.start_abandoned_hooks()?;
+        Ok(backup)
+    }
+
+    /// Like [`Backup::start`], with a custom catalog, network and engine. Schedules no backups.
+    pub fn start_with(
+        root: &Path,
+        catalog: Arc<dyn Catalog>,
+        peers: Arc<dyn Peers>,
+        engine: Arc<dyn Engine>,
+        config: BackupConfig,
+    ) -> Result<Arc<Backup>, Error> {
+        Backup::with_parts(root, catalog, peers, engine, None, &config).map(Arc::new)
+    }
+
+    /// Forgets and prunes a node's snapshots by the retention rules in `strategy`, which is the
+    /// text of a strategy file.
+    pub fn prune(&self, node: &str, strategy: &[u8]) -> Result<Outcome, Error> {
+        let rules: Vec<_> =
+            strategy::parse_tasks(strategy, &|_| None).into_iter().filter_map(Result::ok).collect();
+
+        // A prune reads packs that another replica's prune may have made obsolete meanwhile.
+        let _pause = self.write_locks.pause_gc(node);
+        self.pruner.prune(node, &rules, &TrustedHosts::default(), true).map(|(outcome, _)| outcome)
+    }
+
     /// Does what `keepfs backup accept NODE` does.
     pub fn accept_newest(&self, node: &str) -> Result<Vec<String>, Error> {
         self.accept(&node.parse().map_err(Error::Backup)?)

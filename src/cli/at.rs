@@ -121,8 +121,8 @@ impl AtArgs {
         accepts(&mount.join(top)).then(|| mount.join(inside))
     }
 
-    /// Like [`AtArgs::resolve`], but a path in any keepfs mount overrides `--at`. Released versions
-    /// of `locks`, `once` and `elect` accept that combination.
+    /// Like [`AtArgs::resolve`], but a path in any keepfs mount overrides `--at`. `locks`, `once`
+    /// and `elect` accept that combination.
     pub fn resolve_unless_mounted(&self, path: &Path) -> Result<PathBuf, Error> {
         if self.at.is_some() && mount_containing(&find_mount::resolved(path)?).is_some() {
             return Ok(path.to_owned());

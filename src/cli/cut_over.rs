@@ -1,4 +1,4 @@
-//! `keepfs cut-over`: takes over from the ZooKeeper ensemble that the cluster follows.
+//! `keepfs zookeeper cut-over`: takes over from the ZooKeeper ensemble that the cluster follows.
 
 use crate::admin::{Daemon, Verb};
 use crate::cli::at::AtArgs;

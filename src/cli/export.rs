@@ -1,4 +1,4 @@
-//! `keepfs export`: writes the znodes as another system's data.
+//! `keepfs zookeeper export`: writes the znodes as ZooKeeper's data.
 
 use super::at::AtArgs;
 use crate::admin::Verb;
@@ -12,21 +12,6 @@ use serde_json::Value;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-
-/// Write the znodes as ZooKeeper's data.
-#[derive(clap::Args)]
-#[command(after_help = "\
-Example:
-  keepfs zookeeper export /var/lib/zookeeper")]
-pub struct Args {
-    #[command(subcommand)]
-    format: Format,
-}
-
-#[derive(clap::Subcommand)]
-enum Format {
-    Zookeeper(ZookeeperArgs),
-}
 
 /// Write a snapshot from which ZooKeeper starts.
 ///
@@ -46,7 +31,7 @@ Examples:
 
   From a stopped replica:
     keepfs zookeeper export /var/lib/zookeeper --data /var/lib/keepfs")]
-pub struct ZookeeperArgs {
+pub struct Args {
     /// ZooKeeper's `dataDir`. Its `version-2` must be missing or empty.
     dir: PathBuf,
     /// Read the data directory of a stopped replica, with its whole log.
@@ -56,14 +41,7 @@ pub struct ZookeeperArgs {
     at: AtArgs,
 }
 
-impl Args {
-    pub fn zookeeper(&self) -> &ZookeeperArgs {
-        let Format::Zookeeper(args) = &self.format;
-        args
-    }
-}
-
-pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
+pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let destination = Destination::check(&args.dir)?;
 
     match &args.data {

@@ -2,10 +2,9 @@
 
 use crate::cli::access::{PastPath, TargetArgs};
 use crate::cli::at;
-use crate::cluster::graft::Summary;
-use crate::cluster::history::{
-    Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report, When,
-};
+use crate::cluster::history::When;
+use crate::edits::graft::Summary;
+use crate::edits::history::{Action, AuthorRow, ChangeRow, CommandRow, Output, Outside, Report};
 use crate::error::Error;
 use crate::util::{escape, moment};
 use indicatif::ProgressBar;

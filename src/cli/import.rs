@@ -1,4 +1,4 @@
-//! `keepfs import`: creates a data directory from another system's data.
+//! `keepfs zookeeper import`: creates a data directory from ZooKeeper's data.
 
 use super::server::key;
 use crate::admin::find_mount;
@@ -16,21 +16,6 @@ use crate::zookeeper::import::{Progress, quorum};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-
-/// Create a data directory from ZooKeeper's data.
-#[derive(clap::Args)]
-#[command(after_help = "\
-Example:
-  keepfs zookeeper import zoo.cfg --data /var/lib/keepfs > /etc/keepfs.toml")]
-pub struct Args {
-    #[command(subcommand)]
-    source: Source,
-}
-
-#[derive(clap::Subcommand)]
-enum Source {
-    Zookeeper(ZookeeperArgs),
-}
 
 /// Import the znodes and sessions of a stopped ZooKeeper, or follow a running one.
 ///
@@ -56,7 +41,7 @@ Examples:
   Try it while ZooKeeper runs:
     keepfs zookeeper import zoo.cfg --rehearse --data /tmp/trial > trial.toml
     keepfs serve --config trial.toml")]
-pub struct ZookeeperArgs {
+pub struct Args {
     /// ZooKeeper's configuration file.
     zoo_cfg: PathBuf,
     /// Data directory to create. If it exists, it must be empty.
@@ -80,14 +65,7 @@ pub struct ZookeeperArgs {
     follow: bool,
 }
 
-impl Args {
-    pub fn zookeeper(&self) -> &ZookeeperArgs {
-        let Source::Zookeeper(args) = &self.source;
-        args
-    }
-}
-
-pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
+pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let progress = Terminal::new();
     let data = find_mount::resolved(&args.data)?;
     seed::check_vacant(&data)?;
@@ -153,11 +131,7 @@ pub fn run(args: &ZookeeperArgs) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn read_files(
-    args: &ZookeeperArgs,
-    settings: &ZooConfig,
-    progress: &Terminal,
-) -> Result<Recovered, Error> {
+fn read_files(args: &Args, settings: &ZooConfig, progress: &Terminal) -> Result<Recovered, Error> {
     if !args.rehearse {
         // This gives a server that was just stopped the time to exit.
         settings.directories.check_stopped()?;

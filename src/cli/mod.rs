@@ -38,7 +38,7 @@ mod tree;
 
 use crate::daemon::signals;
 use crate::error::Error;
-use crate::node::{Program, TOKEN_PREFIX};
+use crate::node::TOKEN_PREFIX;
 use crate::procfs::own_arguments;
 use crate::util::terminal::{print_error, print_line};
 use access::agent;
@@ -113,10 +113,7 @@ enum CliCommand {
     Locks(locks::Args),
     Limits(limits::Args),
     Recover(recover::Args),
-    Import(import::Args),
-    CutOver(cut_over::Args),
     Config(config::Args),
-    Export(export::Args),
     Install(install::Args),
     Role(role::Args),
     Backup(backup::Args),
@@ -143,8 +140,6 @@ enum CliCommand {
     /// Inspect a data directory, or measure a filesystem.
     #[command(subcommand)]
     Debug(DebugCommand),
-    #[command(flatten)]
-    DebugAlias(DebugCommand),
     #[command(hide = true)]
     Replay(replay::Args),
     #[command(hide = true)]
@@ -165,9 +160,9 @@ enum DebugCommand {
 
 #[derive(Subcommand)]
 enum ZookeeperCommand {
-    Import(import::ZookeeperArgs),
+    Import(import::Args),
     CutOver(cut_over::Args),
-    Export(export::ZookeeperArgs),
+    Export(export::Args),
 }
 
 /// What a build of the `dev` profile tells those who may judge keepfs by its speed.
@@ -178,7 +173,8 @@ const QUICK_BUILD_NOTE: Option<&str> = if cfg!(debug_assertions) {
 };
 
 /// Runs [`main`] as a build that supports other feature levels. Used to test upgrades.
-pub fn main_as(program: Program) -> ExitCode {
+#[cfg(feature = "testing")]
+pub fn main_as(program: crate::node::Program) -> ExitCode {
     crate::daemon::PROGRAM.get_or_init(|| program);
     main()
 }
@@ -207,10 +203,7 @@ pub fn main() -> ExitCode {
         CliCommand::Locks(args) => locks::run(&args),
         CliCommand::Limits(args) => limits::run(&args),
         CliCommand::Recover(args) => recover::run(&args),
-        CliCommand::Import(args) => import::run(args.zookeeper()),
-        CliCommand::CutOver(args) => cut_over::run(args),
         CliCommand::Config(args) => config::run(&args),
-        CliCommand::Export(args) => export::run(args.zookeeper()),
         CliCommand::Install(args) => install::run(&args),
         CliCommand::Backup(args) => backup::run(&args),
         CliCommand::Role(args) => role::run(&args),
@@ -230,7 +223,7 @@ pub fn main() -> ExitCode {
             ZookeeperCommand::CutOver(args) => cut_over::run(args),
             ZookeeperCommand::Export(args) => export::run(&args),
         },
-        CliCommand::Debug(command) | CliCommand::DebugAlias(command) => match command {
+        CliCommand::Debug(command) => match command {
             DebugCommand::Inspect(args) => inspect::run(&args),
             DebugCommand::Bench(args) => bench::run(&args),
         },

@@ -14,6 +14,7 @@ pub struct Changes(pub(super) Reader);
 
 /// The paths that a batch of changes has affected.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ChangedPaths {
     /// These paths were created, modified or removed.
     At(Vec<PathBuf>),

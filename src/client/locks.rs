@@ -27,6 +27,7 @@ type LockCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The object that a path locks, as resolved by [`Files::target`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Target {
     /// The file to lock, or the directory to create a ticket in.
     pub ino: Ino,

@@ -30,12 +30,8 @@ mod locks;
 mod names;
 mod whole;
 
-#[doc(hidden)]
-pub use crate::compat::client::*;
-
 pub(crate) use crate::tree::{
     ATOMIC_XATTR, ELF_MAGIC, FENCE_COUNT_XATTR, REREGISTER_XATTR, SQUASH_XATTR, TRUST_XATTR,
-    WRITERS_LEVEL,
 };
 pub use crate::tree::{BIND_XATTR, FENCE_XATTR, LEASE_XATTR, ROLE_XATTR, Role, SLOTS_XATTR};
 pub use changes::{ChangedPaths, Changes};
@@ -44,7 +40,7 @@ pub use locks::{LockRequest, Locks, Target};
 use crate::cluster::issuer::Issuer;
 use crate::cluster::pending_frees::submit_with_room;
 use crate::cluster::{Answer, Cluster, Failure};
-use crate::tree::history::{Author, Extent, Origin};
+use crate::tree::history::{Extent, Origin};
 use crate::tree::{
     Attributes, CONTROL_NAME, Command, Create, IfTaken, Ino, Kind, Name, NewNode, Refusal,
     RenameMode, Reply, SessionId, SetAttributes, TimeOrStamp, Tree, Write, WritePosition,
@@ -89,6 +85,7 @@ pub struct Owner {
 
 /// A directory entry, as returned by [`Files::list`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Entry {
     pub name: Vec<u8>,
     pub attributes: Attributes,
@@ -418,20 +415,15 @@ impl Files {
         let uid = self.owner.uid;
 
         let tree = self.cluster.tree();
-        if let Some(origin) = &self.origin {
-            return Ok(tree.with_origin(command, origin.clone()));
-        }
-        Ok(match tree.level() >= Origin::LEVEL {
-            true => tree.with_origin(command, self.issuer.origin(uid, tree.zxid())),
-            false => tree.with_author(command, Author { uid, pid: std::process::id() }),
-        })
+        let origin = self.origin.clone().unwrap_or_else(|| self.issuer.origin(uid, tree.zxid()));
+        Ok(tree.with_origin(command, origin))
     }
 
     /// Submits a command in the client's session and waits for the reply.
     fn execute(&self, command: Command) -> io::Result<Reply> {
-        let command = self.prepare(command)?;
         let started = Instant::now();
         let session = self.cluster.wait_for_session().map_err(failed)?;
+        let command = self.prepare(command)?;
         submit_with_room(&*self.cluster, || self.submit(started, session, command.clone()))
             .map_err(failed)
     }

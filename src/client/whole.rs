@@ -1,8 +1,8 @@
 //! Creates a file, or fills a directory, in one change.
 
 use super::{Files, Owner, refused};
-use crate::cluster::graft::Caller;
-use crate::cluster::graft::publish::{PublishRequest, Published, Publisher};
+use crate::edits::graft::Caller;
+use crate::edits::graft::publish::{PublishRequest, Published, Publisher};
 use crate::limits::FILE_BYTES_MAX;
 use crate::tree::{
     Close, Command, Data, IfTaken, Ino, NOBODY, Name, NewContents, NewFile, NewNode, Publish,

@@ -9,7 +9,7 @@
 //! It exists while the node has a snapshot and a problem. It counts only if root owns it, and while
 //! that version and that `status` are unchanged.
 
-use crate::tree::{Ino, Kind, Level, Tree};
+use crate::tree::{Ino, Kind, Tree};
 use crate::util::escape;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,13 +18,11 @@ use std::collections::BTreeSet;
 pub(crate) const ALARMS_MAX: usize = 64 << 10;
 /// The file in `/backup` with the problems of nodes that are not alarms, one per line.
 pub(crate) const UNHEALTHY: &str = ".unhealthy";
-/// The start of the message of a node whose backups are lost. Released `status` files have it.
+/// The start of the message of a node whose backups are lost. Stored `status` files have it.
 pub(crate) const NO_INTACT_COPY: &str = "no copy is intact";
-/// From this feature level on, every replica's release keeps [`BackupAdvice::FILE`] current.
-const ADVICE_LEVEL: Level = 6;
 
 /// The record of one problem of a node.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BackupAdvice {
     pub message: String,
     pub remedy: String,
@@ -53,17 +51,9 @@ impl BackupAdvice {
     }
 
     /// Returns the open problems. One of the `messages` that has no record, because the records are
-    /// too many or the coordinator is old, is a plain warning.
-    pub fn current(
-        records: &[BackupAdvice],
-        messages: &[String],
-        level: Level,
-    ) -> Vec<BackupAdvice> {
+    /// too many, is a plain warning.
+    pub fn current(records: &[BackupAdvice], messages: &[String]) -> Vec<BackupAdvice> {
         let mut current = records.to_vec();
-        if level < ADVICE_LEVEL {
-            // A coordinator of an earlier release leaves its predecessor's records in place.
-            current.retain(|record| messages.contains(&record.message));
-        }
 
         let recorded = BTreeSet::from_iter(records.iter().map(|record| &record.message));
         let others = messages.iter().filter(|message| !recorded.contains(message));
@@ -140,9 +130,8 @@ impl NodeProblems {
 
     /// Returns `None` if the node has no such records, or if they are out of date.
     ///
-    /// A coordinator of an earlier release does not update them, and a scoped host cannot see who
-    /// coordinates. They therefore count only while their writer has the same version, and the
-    /// node's `status` says the same.
+    /// A scoped host cannot see who coordinates, and so whether they are still kept up. They count
+    /// only while their writer has the same version, and the node's `status` says the same.
     pub fn read(tree: &Tree, node: Ino) -> Option<NodeProblems> {
         let text = tree.read(NodeProblems::file(tree, node)?, 0, ALARMS_MAX).ok()?;
         let found: NodeProblems = serde_json::from_slice(&text).ok()?;
@@ -187,9 +176,8 @@ fn of_visible_nodes(tree: &Tree) -> Vec<BackupAdvice> {
     records
 }
 
-/// Judges a node by the released lines of its `status`. It has no records of its own before its
-/// first snapshot, and under a coordinator of 0.1.7 or earlier. The cause is left out, because a
-/// node can be private.
+/// Judges a node by its `status`. It has no records of its own before its first snapshot. The
+/// cause is left out, because a node can be private.
 fn from_status(tree: &Tree, node: Ino, name: &[u8]) -> Option<BackupAdvice> {
     let lost = Trouble::of(tree, node)? == Trouble::Lost;
 

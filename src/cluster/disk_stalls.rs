@@ -1,6 +1,5 @@
 //! Stalled disks, as operators see them.
 
-use super::Status;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -26,20 +25,6 @@ impl fmt::Display for DiskStall {
 pub(crate) struct DiskHealth {
     /// Empty on an observer.
     pub stalls: Vec<DiskStall>,
-    /// The reason why nothing commits, if the stalls leave no majority.
+    /// Why nothing commits despite a quorum, as when the stalls leave no majority.
     pub outage: Option<String>,
-}
-
-impl DiskHealth {
-    /// Returns `status` for operators, to whom an outage is a lost quorum.
-    ///
-    /// Front ends act on the original: the leader still renews sessions, so their clients must
-    /// wait, and neither move nor give up their locks.
-    pub fn amend(&self, mut status: Status) -> Status {
-        if status.quorum && self.outage.is_some() {
-            status.quorum = false;
-            status.reason.clone_from(&self.outage);
-        }
-        status
-    }
 }

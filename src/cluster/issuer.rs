@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The longest pause within an [`Extent::Burst`].
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A running command. Its clones belong to the same command.
 #[derive(Clone)]

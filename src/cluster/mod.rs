@@ -38,49 +38,31 @@
 //! [`Cluster::status`] and [`Cluster::metrics`] describe the local host and its view of the
 //! cluster. The status is available even without a quorum.
 
-#[doc(hidden)]
-pub mod activity;
-pub(crate) mod backup_files;
+pub(crate) mod activity;
 mod backup_problems;
-pub(crate) mod backups;
 pub(crate) mod cache_control;
-#[doc(hidden)]
-pub mod clock;
-pub(crate) mod delivered_files;
+pub(crate) mod clock;
 pub(crate) mod disk_stalls;
 mod event;
 pub mod feed;
 pub(crate) mod following;
-pub(crate) mod graft;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod issuer;
 pub(crate) mod job_runs;
 pub(crate) mod kept_session;
 mod limit_hits;
-#[doc(hidden)]
-pub mod metrics;
+pub(crate) mod metrics;
 pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
 pub(crate) mod mounted_quota;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pending_frees;
 pub(crate) mod pipelining;
-pub(crate) mod problems;
 pub(crate) mod release_queue;
-pub(crate) mod saved_tree;
 pub(crate) mod session_lease;
-#[doc(hidden)]
-pub mod snapshots;
 mod status;
-#[doc(hidden)]
-pub mod streams;
-pub(crate) mod tar_header;
-pub(crate) mod tree_recovery;
-pub(crate) mod tree_restore;
 
-pub use crate::compat::cluster::*;
-#[doc(hidden)]
 pub(crate) use crate::tree::jobs;
 
 pub use crate::session::{Answer, Failure};
@@ -101,7 +83,7 @@ use mount_host::MountHostRef;
 use parking_lot::RwLockReadGuard;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A completion callback. It runs once, on a cluster thread, and must not block.
 pub type Done = Box<dyn FnOnce(Answer) + Send>;
@@ -130,16 +112,6 @@ pub trait CacheSubscriber: Send + Sync {
     fn takes(&self, _batch: &Batch) -> bool {
         false
     }
-
-    /// Never called. Kept so that existing implementations compile.
-    #[doc(hidden)]
-    fn pledges(&self, _zxid: Zxid, _files: &[Ino], _until: Instant) -> bool {
-        false
-    }
-
-    /// Never called. Kept so that existing implementations compile.
-    #[doc(hidden)]
-    fn reduce_pledge(&self, _zxid: Zxid) {}
 
     /// Returns whether files can be open through this subscriber. If so, it releases orphans
     /// itself.
@@ -256,19 +228,20 @@ pub trait Cluster: Send + Sync {
         None
     }
 
-    /// Returns the source of the tree's history, if the host has one.
-    #[doc(hidden)]
+    /// Returns the source of the tree's history, if the host has one. Only keepfs itself can use
+    /// it.
     fn history(&self) -> Option<&dyn HistoryStore> {
         None
     }
 
-    /// Returns this host's counters immediately, even without a quorum.
-    #[doc(hidden)]
+    /// Returns this host's counters immediately, even without a quorum. Only keepfs itself can use
+    /// them; other programs read [`Cluster::metrics`].
     fn activity(&self) -> Activity {
         Activity::default()
     }
 
-    /// Returns the current status immediately, even without a quorum.
+    /// Returns the current status immediately, even without a quorum. [`Status::examine`] adds the
+    /// findings for operators.
     fn status(&self) -> Status;
 
     /// Returns [`Status::quorum`], for callers that need no other field.
@@ -282,8 +255,8 @@ pub trait Cluster: Send + Sync {
     /// Returns counters and gauges in the Prometheus text format.
     fn metrics(&self) -> String;
 
-    /// Includes the metrics of `source` in [`Cluster::metrics`] for as long as it exists.
-    #[doc(hidden)]
+    /// Includes the metrics of `source` in [`Cluster::metrics`] for as long as it exists. Only
+    /// keepfs itself has such sources.
     fn add_metrics(&self, _source: Weak<dyn MetricSource>) {}
 
     /// Reports that a mount on this host has started or stopped, for the status. Each mount calls

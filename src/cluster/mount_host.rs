@@ -1,5 +1,5 @@
 //! What the mounts of this crate and their replica or observer need from each other, beyond the
-//! released [`super::Cluster`] and [`super::CacheSubscriber`].
+//! public [`super::Cluster`] and [`super::CacheSubscriber`].
 
 use super::health::HostFacts;
 use super::session_lease::SessionLease;
@@ -15,8 +15,11 @@ pub(crate) type LeaseCallback = Box<dyn FnOnce(Result<bool, Failure>) + Send>;
 /// What happens to the holders of locks when their session's lease ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum LostLock {
+#[non_exhaustive]
+pub enum LostLock {
+    /// They run on beside the next holder.
     Ignore,
+    /// They are stopped before the lock can pass on.
     Stop,
 }
 

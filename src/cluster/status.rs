@@ -1,16 +1,21 @@
 //! The status that a replica or observer reports to operators.
 
-use super::backup_problems;
+use super::activity::Activity;
+use super::disk_stalls::DiskStall;
+use super::health::{Health, HostFacts, TreeFacts};
+use super::history::{HistoryStore, Reach};
+use super::{Cluster, backup_problems};
 use crate::tree::Tree;
 use std::path::PathBuf;
 
 /// The status of one host and its view of the cluster, as shown by `.keepfs/status` and `keepfs
 /// status`. The field names are the keys of the JSON output.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub struct Status {
     pub name: String,
     pub id: u64,
-    /// The daemon's process id, by which operators and `keepfs bench` find it from its mount.
+    /// The daemon's process id, by which operators and benchmarks find it from its mount.
     pub pid: u32,
     /// The absolute path of the data directory.
     pub data: PathBuf,
@@ -53,9 +58,70 @@ pub struct Status {
     /// One message for each backup alarm, and for each node with another problem.
     #[serde(default)]
     pub alarms: Vec<String>,
+
+    // Only `Status::examine` fills in the rest. A new finding belongs in one of the three groups.
+    #[serde(default)]
+    pub(crate) history: Option<Reach>,
+    #[serde(flatten)]
+    pub(crate) host: HostFacts,
+    #[serde(flatten)]
+    pub(crate) tree: TreeFacts,
+    #[serde(flatten)]
+    pub(crate) health: Health,
 }
 
 impl Status {
+    /// What a rehearsal's cluster says of itself.
+    pub(crate) const REHEARSAL: &str =
+        "this cluster is a rehearsal: its data is a copy, and no backup starts by itself";
+
+    /// Returns the status for operators: [`Cluster::status`], with the findings about the hosts,
+    /// the tree and the history. Serialize this one to get the fields of `.keepfs/status.json`.
+    pub fn examine(cluster: &dyn Cluster) -> Status {
+        let history = cluster.history().and_then(HistoryStore::reach);
+        let Activity { disks, mut host, mut health, .. } = cluster.activity();
+        host.newer_binary = crate::util::executable::replacement();
+
+        // To operators, an outage is a lost quorum. Front ends act on the original: the leader
+        // still renews sessions, so their clients must wait, and neither move nor give up locks.
+        let mut status = cluster.status();
+        if status.quorum && disks.outage.is_some() {
+            status.quorum = false;
+            status.reason = disks.outage;
+        }
+
+        status.mounted &= !host.is_own_mount_lost;
+        health.stalled_disks = disks.stalls;
+
+        Status { history, host, tree: TreeFacts::of(cluster), health, ..status }
+    }
+
+    /// Takes from a replica's status what a new process without the whole tree cannot know.
+    pub(crate) fn take_tree_state(&mut self, other: Status) {
+        let Status { applied, commit, digest, alarms, leader_since_secs, tree, .. } = other;
+        let own = std::mem::take(self);
+
+        *self = Status { applied, commit, digest, alarms, leader_since_secs, tree, ..own };
+    }
+
+    /// Returns whether this is the status of an observer, which is connected to one replica and
+    /// knows nothing about the health of the others.
+    pub fn is_of_observer(&self) -> bool {
+        self.role.starts_with("observer")
+    }
+
+    /// Returns whether the members are listed as one of them sees them. An observer is connected
+    /// to only one.
+    pub(crate) fn knows_members(&self) -> bool {
+        !self.is_of_observer() || self.members.iter().any(|member| member.is_self)
+    }
+
+    /// Returns the stall of this host's own disk.
+    pub(crate) fn local_stall(&self) -> Option<&DiskStall> {
+        let mut stalls = self.health.stalled_disks.iter();
+        stalls.find(|stall| stall.member == self.name && !self.is_of_observer())
+    }
+
     /// Returns the lines of `/backup/alarms`.
     pub fn alarms(tree: &Tree) -> Vec<String> {
         backup_problems::alarms(tree)
@@ -69,6 +135,7 @@ impl Status {
 
 /// A limit that caused a recent rejection.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub struct ReachedLimit {
     /// The limit's name in `.keepfs/limits`.
     pub limit: String,
@@ -79,6 +146,7 @@ pub struct ReachedLimit {
 
 /// The state of one member, as seen from this host.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
 pub struct MemberStatus {
     pub id: u64,
     pub name: String,
@@ -98,24 +166,4 @@ pub struct MemberStatus {
     /// The seconds by which its clock is ahead of the members' median (negative if behind); `None`
     /// without a recent message. With two members, each treats its own clock as correct.
     pub clock_off_secs: Option<f64>,
-}
-
-impl Status {
-    /// Fails below a feature level, and names the replicas that hold it back.
-    pub(crate) fn check_level(&self, needed: u8) -> Result<(), String> {
-        let older = self.members.iter().filter(|it| it.level < Some(needed));
-        let names = Vec::from_iter(older.map(|it| it.name.as_str())).join(", ");
-
-        match &*names {
-            _ if self.level >= needed => Ok(()),
-            "" => Err(format!("the cluster is about to reach feature level {needed}: try again")),
-            _ => Err(format!("this needs feature level {needed}: upgrade keepfs on {names}")),
-        }
-    }
-
-    /// Returns whether this is the status of an observer, which is connected to one replica and
-    /// knows nothing about the health of the others.
-    pub fn is_of_observer(&self) -> bool {
-        self.role.starts_with("observer")
-    }
 }

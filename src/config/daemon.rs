@@ -1,6 +1,6 @@
 //! Merges the layers of a daemon's settings, and validates the result.
 
-use super::{DEFAULT_FILE, DaemonConfig, Flags, Problems, Span, layers};
+use super::{Config, DEFAULT_FILE, Flags, Problems, Span, layers};
 use crate::error::Error;
 use crate::util::input;
 use crate::util::panics::contained;
@@ -9,32 +9,32 @@ use std::path::{Path, PathBuf};
 
 /// The settings that could be read, and the problems found in them.
 pub(crate) struct Examined {
-    pub config: DaemonConfig,
+    pub config: Config,
     pub problems: Problems,
 }
 
 impl Examined {
     /// Returns the settings, or an error that lists the problems.
-    pub fn into_valid(self) -> Result<DaemonConfig, Error> {
+    pub fn into_valid(self) -> Result<Config, Error> {
         self.problems.into_result().map(|()| self.config)
     }
 }
 
-impl DaemonConfig {
-    /// Reads the sources of [`super::Config::of_process`]. Fails only if the file is unreadable.
-    pub fn examine_process(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
-        DaemonConfig::examine(file.or(named_file().as_deref()), environment(), flags)
+impl Config {
+    /// Reads the sources of [`Config::of_process`]. Fails only if the file is unreadable.
+    pub(crate) fn examine_process(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
+        Config::examine(file.or(named_file().as_deref()), environment(), flags)
     }
 
-    /// Reads the sources of [`super::Config::of_daemon`]. Fails only if the file is unreadable.
-    pub fn examine_daemon(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
+    /// Reads the sources of [`Config::of_daemon`]. Fails only if the file is unreadable.
+    pub(crate) fn examine_daemon(file: Option<&Path>, flags: Flags) -> Result<Examined, Error> {
         let default_file = || Some(PathBuf::from(DEFAULT_FILE)).filter(|usual| usual.exists());
         let file = file.map(Path::to_owned).or_else(named_file).or_else(default_file);
-        DaemonConfig::examine(file.as_deref(), environment(), flags)
+        Config::examine(file.as_deref(), environment(), flags)
     }
 
     /// Reads only the given sources. Fails only if the file is unreadable.
-    pub fn examine(
+    pub(crate) fn examine(
         file: Option<&Path>,
         environment: impl Iterator<Item = (String, String)>,
         flags: Flags,
@@ -51,21 +51,19 @@ impl DaemonConfig {
         layers.extend(layers::from_environment(environment.into_iter(), &mut problems));
         layers.extend(flags.0);
         let has_election_timeout = layers.contains_key("election_timeout");
-        let mut config = DaemonConfig::from_table(layers)
+        let mut config = layers
+            .try_into::<Config>()
             .map_err(|error| Error::Configuration(error.message().to_owned()))?;
-        let DaemonConfig { core, history, http, zookeeper, .. } = &mut config;
-        if !has_election_timeout && core.heartbeat.0 > core.election_timeout.0 / 4 {
-            // Use the first release's default, so that its files with a slow heartbeat stay valid.
-            core.election_timeout = Span::secs(1);
+
+        if !has_election_timeout && config.heartbeat.0 > config.election_timeout.0 / 4 {
+            // The usual default would be invalid beside so slow a heartbeat.
+            config.election_timeout = Span::secs(1);
         }
-        for entry in core.join.iter_mut().chain(&mut core.bootstrap) {
+        for entry in config.join.iter_mut().chain(&mut config.bootstrap) {
             *entry = input::pasted(entry).to_owned();
         }
-        core.find_problems(&mut problems);
-        history.find_problems(&mut problems);
-        zookeeper.find_problems(core.listen.as_ref(), &mut problems);
-        let taken = core.listen.iter().chain(zookeeper.addresses().map(|(_, address)| address));
-        http.find_problems(taken, &mut problems);
+
+        config.find_problems(&mut problems);
         Ok(Examined { config, problems })
     }
 }

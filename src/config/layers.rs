@@ -1,7 +1,7 @@
 //! Reads settings from the file and the environment. An invalid value is reported and skipped, so
 //! that the remaining ones are still checked.
 
-use super::{DaemonConfig, Problems};
+use super::{Config, Problems};
 use crate::error::Error;
 use crate::limits::SETTINGS_BYTES_MAX;
 use crate::util::input;
@@ -41,7 +41,7 @@ pub(super) fn from_file(path: &Path, problems: &mut Problems) -> Result<Table, E
             .and_then(|it| check_value(&name, it))
         {
             Ok(value) => drop(layer.insert(name, value)),
-            Err(why) if is_setting(&name) => {
+            Err(why) if Config::has(&name) => {
                 drop(line_errors.insert(first, format!("{name}: {why}")))
             }
             Err(why) => drop(line_errors.insert(first, why)),
@@ -50,7 +50,7 @@ pub(super) fn from_file(path: &Path, problems: &mut Problems) -> Result<Table, E
     // A syntax error may hide the settings after it. Mark them, so that they are not reported as
     // missing.
     let names = text.lines().filter_map(|line| line.split(['=', ':']).next()).map(str::trim);
-    for name in names.filter(|name| !line_errors.is_empty() && is_setting(name)) {
+    for name in names.filter(|name| !line_errors.is_empty() && Config::has(name)) {
         if !layer.contains_key(name) {
             problems.mark(name);
         }
@@ -73,7 +73,7 @@ pub(super) fn from_environment(
     let mut layer = Table::new();
     for (variable, text) in variables {
         let name = variable.strip_prefix("KEEPFS_").map(str::to_ascii_lowercase);
-        let Some(name) = name.filter(|name| is_setting(name)) else { continue };
+        let Some(name) = name.filter(|name| Config::has(name)) else { continue };
         match parse_value(&name, &text).map(|value| check_value(&name, value)) {
             Ok(Ok(value)) => drop(layer.insert(name, value)),
             Ok(Err(why)) => problems.add(&name, format!("{variable}={text}: {why}")),
@@ -90,14 +90,10 @@ pub(super) fn unit_defaults(variables: &[(String, String)]) -> Table {
     Table::from_iter(is_set.then(|| ("persistent_mount".to_owned(), true.into())))
 }
 
-pub(super) fn is_setting(name: &str) -> bool {
-    DaemonConfig::has(name)
-}
-
 /// Converts text to a setting's TOML type. The error describes the expected type. List items are
 /// separated by commas.
 fn parse_value(name: &str, text: &str) -> Result<Value, &'static str> {
-    match (name, DaemonConfig::defaults().get(name)) {
+    match (name, Config::default().table().get(name)) {
         ("allow_other", _) | (_, Some(Value::Boolean(_))) => match &*text.trim().to_lowercase() {
             "true" | "yes" | "on" | "1" => Ok(true.into()),
             "false" | "no" | "off" | "0" => Ok(false.into()),
@@ -114,7 +110,7 @@ fn parse_value(name: &str, text: &str) -> Result<Value, &'static str> {
 /// Returns the value if the setting exists and accepts it. Strings are converted as they are in the
 /// environment.
 fn check_value(name: &str, value: Value) -> Result<Value, String> {
-    if !is_setting(name) {
+    if !Config::has(name) {
         // Anything but a plain word may be a pasted secret.
         let is_plain = name.chars().all(|c| c.is_ascii_alphabetic() || "_-".contains(c));
         let name = if is_plain { name } else { "of this name" };
@@ -128,5 +124,5 @@ fn check_value(name: &str, value: Value) -> Result<Value, String> {
         other => other,
     };
     let alone = Table::from_iter([(name.to_owned(), value.clone())]);
-    DaemonConfig::from_table(alone).map(|_| value).map_err(|error| error.message().to_owned())
+    alone.try_into::<Config>().map(|_| value).map_err(|error| error.message().to_owned())
 }

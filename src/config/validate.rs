@@ -47,6 +47,9 @@ impl Config {
         problems.check(&["location"], self.location.as_deref().map_or(Ok(()), check_location));
         problems.check(&["bootstrap", "name", "listen", "advertise"], self.check_bootstrap());
         problems.check(&["log"], check_log(&self.log));
+        self.check_history(problems);
+        self.check_zookeeper(problems);
+        self.check_http(problems);
     }
 
     fn check_times(&self, problems: &mut Problems) {

@@ -3,9 +3,9 @@
 
 use super::reply::Reply;
 use super::state::{Phase, State};
-use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Problem};
+use crate::cluster::Status;
 use crate::http::response::text;
+use crate::report::problems::{self, Kind, Problem};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -31,8 +31,8 @@ pub(super) async fn readiness(state: Option<Arc<State>>) -> Reply {
     }
     let pool = state.pools.checks.clone();
     let check = move || {
-        let full = FullStatus::of(&*state.host.cluster);
-        Ok(verdict(unready_reason(with_daemon(&state, problems::find(&full)))))
+        let status = Status::examine(&*state.host.cluster);
+        Ok(verdict(unready_reason(with_daemon(&state, problems::find(&status)))))
     };
     pool.run(check).await
 }
@@ -83,7 +83,7 @@ mod tests {
     fn readiness_judges_each_problem() {
         for case in problems::cases::Case::all() {
             let expected = case.fails("readyz").then_some(case.problem.message);
-            assert_eq!(unready_reason(problems::find(&case.full)), expected);
+            assert_eq!(unready_reason(problems::find(&case.status)), expected);
         }
     }
 }

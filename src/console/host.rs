@@ -1,8 +1,8 @@
 //! The parts of a daemon that the console uses.
 
+use crate::backup_api::backups::Backups;
+use crate::backup_api::streams::StreamStore;
 use crate::cluster::Cluster;
-use crate::cluster::backups::Backups;
-use crate::cluster::streams::StreamStore;
 use crate::peers::identity::Keyring;
 use crate::peers::rpc::call::DialReplica;
 use std::sync::Arc;

@@ -7,7 +7,6 @@
 use crate::cluster::activity::Activity;
 use crate::cluster::disk_stalls::DiskStall;
 use crate::cluster::health::Health;
-use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, MemberStatus, Status};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, DialReplica, Endpoint, Json};
@@ -37,10 +36,8 @@ pub(crate) struct MemberView {
     pub members: Vec<MemberStatus>,
     /// By the member's id.
     pub round_trips: BTreeMap<u64, Duration>,
-    #[serde(default)]
     pub stalled_disks: Vec<DiskStall>,
-    /// `None` from a leader of an earlier release.
-    pub health: Option<Health>,
+    pub health: Health,
 }
 
 impl MemberView {
@@ -52,7 +49,7 @@ impl MemberView {
             members: status.members.clone(),
             round_trips: round_trips.into_iter().map(|(id, time)| (id.0, time)).collect(),
             stalled_disks: disks.stalls,
-            health: Some(health),
+            health,
         }
     }
 
@@ -62,17 +59,17 @@ impl MemberView {
         MemberView::fetch(dial, ReplicaId(leader.id)).ok()
     }
 
-    /// Adds to `full` what its host cannot know of the members.
-    pub fn apply_to(&self, full: &mut FullStatus) {
-        if full.status.is_of_observer() {
-            let health = self.health.clone().unwrap_or_else(|| std::mem::take(&mut full.health));
-            full.health = Health { stalled_disks: self.stalled_disks.clone(), ..health };
-            full.status.members.clone_from(&self.members);
+    /// Adds to `status` what its host cannot know of the members.
+    pub fn apply_to(&self, status: &mut Status) {
+        if status.is_of_observer() {
+            let health = self.health.clone();
+            status.health = Health { stalled_disks: self.stalled_disks.clone(), ..health };
+            status.members.clone_from(&self.members);
             return;
         }
 
         // A replica keeps its own view of the links, or it would miss a cut between two followers.
-        for member in &mut full.status.members {
+        for member in &mut status.members {
             let seen = self.members.iter().find(|it| it.id == member.id);
             member.behind = member.behind.or(seen.and_then(|it| it.behind));
         }
@@ -129,11 +126,11 @@ impl MemberViewCache {
         let view = remote.and_then(|leader| self.of_leader(dial, leader));
         let local = MemberView::local(cluster, status);
         match view {
-            // A replica hears of these itself, also under a leader of an earlier release.
+            // A replica hears of these itself.
             Some(view) if local.is_complete => {
                 MemberView { stalled_disks: local.stalled_disks, health: local.health, ..view }
             }
-            Some(view) => MemberView { health: view.health.or(local.health), ..view },
+            Some(view) => view,
             None => local,
         }
     }

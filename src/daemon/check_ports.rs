@@ -1,7 +1,7 @@
 //! Tries a replica's listening addresses, for `keepfs serve --check`.
 
 use crate::backup::rest::RestListener;
-use crate::config::{DaemonConfig, Problems};
+use crate::config::{Config, Problems};
 use crate::disk::{DataDirectory, seed};
 use crate::procfs;
 use crate::util::terminal;
@@ -49,11 +49,11 @@ impl OwnPorts {
 }
 
 /// Adds a problem for each address on which a start could not listen.
-pub(super) fn check(all: &DaemonConfig, problems: &mut Problems) {
-    let own = all.core.data.as_deref().map_or(OwnPorts::Known(Vec::new()), OwnPorts::of);
+pub(super) fn check(config: &Config, problems: &mut Problems) {
+    let own = config.data.as_deref().map_or(OwnPorts::Known(Vec::new()), OwnPorts::of);
 
     let mut taken = Vec::new();
-    for port in ports(all) {
+    for port in ports(config) {
         let Port { setting, address, .. } = &port;
         if !problems.has(setting) {
             let tried = port.try_bind(&mut taken, &own);
@@ -63,20 +63,19 @@ pub(super) fn check(all: &DaemonConfig, problems: &mut Problems) {
     }
 }
 
-fn ports(all: &DaemonConfig) -> Vec<Port> {
-    let config = &all.core;
+fn ports(config: &Config) -> Vec<Port> {
     let port = |setting, address| Port { setting, address, may_wait: false };
     let restic = config.restic_listen.as_deref().map(RestListener::full_address);
 
     let mut ports = Vec::from_iter(config.listen.clone().map(|address| port("listen", address)));
-    ports.extend(all.http.listener().map(|listener| port("http", listener.address)));
+    ports.extend(config.http_listener().map(|listener| port("http", listener.address)));
     ports.extend(restic.map(|address| port("restic_listen", address)));
 
     // Only the tree tells whether the cluster follows an ensemble. A new, empty one does not.
     let has_tree =
         |data| seed::exists(data) || !matches!(DataDirectory::identity_in(data), Ok(None));
     let may_wait = !config.join.is_empty() || config.data.as_deref().is_some_and(has_tree);
-    for (setting, address) in all.zookeeper.addresses() {
+    for (setting, address) in config.zookeeper_addresses() {
         ports.push(Port { setting, address: address.clone(), may_wait });
     }
     ports

@@ -4,7 +4,7 @@
 use crate::admin::{find_mount, served_mounts};
 use crate::backup::rest::RestListener;
 use crate::backup::transfer::s3::Bucket;
-use crate::config::{self, Config, DaemonConfig, HttpConfig, Problems, ZooKeeperConfig};
+use crate::config::{self, Config, Problems};
 use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::migration;
@@ -22,9 +22,8 @@ use std::process::ExitCode;
 pub const EXIT_INVALID_SETTINGS: u8 = 2;
 
 /// Reports the problems of the settings and of the files and directories that they name.
-pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
-    check_settings(all, &mut problems);
-    let config = &all.core;
+pub fn run(config: &Config, mut problems: Problems) -> ExitCode {
+    check_settings(config, &mut problems);
     if let Some(data) = config.data.as_ref().filter(|_| !problems.has("data")) {
         problems.check(&["data", "mount"], check_paths(config));
         problems.check(&["data", "name", "bootstrap", "join"], check_identity(config, data));
@@ -39,7 +38,7 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
         let resolved = address.to_socket_addrs();
         problems.check(&["advertise"], resolved.map_err(|error| format!("{address}: {error}")));
     }
-    super::check_ports::check(all, &mut problems);
+    super::check_ports::check(config, &mut problems);
 
     unknown_variable_warnings().for_each(terminal::print_error);
     report(&problems).unwrap_or_else(|| {
@@ -52,10 +51,9 @@ pub fn run(all: &DaemonConfig, mut problems: Problems) -> ExitCode {
 }
 
 /// Adds the problems that prevent a replica from starting, beyond values that are out of range.
-pub fn check_settings(all: &DaemonConfig, problems: &mut Problems) {
-    let config = &all.core;
-    check_http(&all.http, problems);
-    check_zookeeper(&all.zookeeper, problems);
+pub fn check_settings(config: &Config, problems: &mut Problems) {
+    check_http(config, problems);
+    check_zookeeper(config, problems);
     for (name, is_set) in [("data", config.data.is_some()), ("listen", config.listen.is_some())] {
         if !is_set && !problems.has(name) {
             problems.add(name, format!("{name} is not set: give --{name} or set it in the file"));
@@ -86,17 +84,17 @@ pub fn check_settings(all: &DaemonConfig, problems: &mut Problems) {
 
 /// Loads the settings of `keepfs up` or `keepfs mount`, and checks the listeners' files.
 /// The log format applies at once, so that it covers errors in the other settings.
-pub fn load_for_process(file: Option<&Path>, flags: config::Flags) -> Result<DaemonConfig, Error> {
-    let mut examined = DaemonConfig::examine_process(file, flags)?;
-    super::logging::set_format(examined.config.logging.log_format);
-    check_http(&examined.config.http, &mut examined.problems);
-    check_zookeeper(&examined.config.zookeeper, &mut examined.problems);
+pub fn load_for_process(file: Option<&Path>, flags: config::Flags) -> Result<Config, Error> {
+    let mut examined = Config::examine_process(file, flags)?;
+    super::logging::set_format(examined.config.log_format);
+    check_http(&examined.config, &mut examined.problems);
+    check_zookeeper(&examined.config, &mut examined.problems);
     examined.into_valid()
 }
 
 /// Adds the problems of the HTTP port's certificate.
-fn check_http(config: &HttpConfig, problems: &mut Problems) {
-    if let Some((listener, path)) = config.listener().zip(config.http_certificate.as_ref()) {
+fn check_http(config: &Config, problems: &mut Problems) {
+    if let Some((listener, path)) = config.http_listener().zip(config.http_certificate.as_ref()) {
         let is_file = check_regular_file(path)
             .map_err(|why| Error::Configuration(format!("http_certificate: {why}")));
         problems.check(&["http_certificate"], is_file.and_then(|()| listener.load_certificate()));
@@ -104,9 +102,9 @@ fn check_http(config: &HttpConfig, problems: &mut Problems) {
 }
 
 /// Adds the problems of the files that the ZooKeeper listener reads.
-fn check_zookeeper(config: &ZooKeeperConfig, problems: &mut Problems) {
-    let Some(listener) = config.listener() else { return };
-    for (name, path) in config.files() {
+fn check_zookeeper(config: &Config, problems: &mut Problems) {
+    let Some(listener) = config.zookeeper_listener() else { return };
+    for (name, path) in config.zookeeper_files() {
         problems.check(&[name], check_regular_file(path).map_err(|why| format!("{name}: {why}")));
     }
     let logins = ["zookeeper_sasl_users", "zookeeper_keytab", "zookeeper_kerberos_service"];

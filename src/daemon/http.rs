@@ -1,7 +1,7 @@
 //! Runs the HTTP port of a replica or an observer, and publishes its URL for `keepfs console`.
 
 use crate::backup::Backup;
-use crate::config::HttpConfig;
+use crate::config::Config;
 use crate::console::{Attachment, Host, Listener, Phase};
 use crate::disk::permissions;
 use crate::error::Error;
@@ -22,8 +22,8 @@ pub struct HttpPort(Option<Listener>);
 pub struct HttpService(Option<Attachment>);
 
 impl HttpPort {
-    pub fn open(config: &HttpConfig) -> Result<HttpPort, Error> {
-        config.listener().as_ref().map(Listener::open).transpose().map(HttpPort)
+    pub fn open(config: &Config) -> Result<HttpPort, Error> {
+        config.http_listener().as_ref().map(Listener::open).transpose().map(HttpPort)
     }
 
     /// Serves the host that `host` returns, and writes [`URL_FILE`] into `directory`.

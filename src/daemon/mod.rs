@@ -29,7 +29,7 @@ use crate::backup::rest::RestListener;
 use crate::backup::transfer::peers::{Peer, Replicas};
 use crate::backup::{Backup, BackupConfig, run};
 use crate::cluster::Cluster;
-use crate::cluster::history::FullStatus;
+use crate::cluster::Status;
 use crate::config::Config;
 use crate::console::member_view;
 use crate::disk::{DataDirectory, permissions};
@@ -73,10 +73,10 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
     served_mounts::options(&settings.current)?;
     check_settings::check_paths(&settings.current)?;
     let mut memory = HeapTrimmer::new();
-    raise_fd_limit(&settings);
+    raise_fd_limit(&settings.current);
     let stop = signals::subscribe(settings.loader.is_some())?;
     settings.current.data.iter().for_each(|data| host_names::recall(data));
-    let port = HttpPort::open(&settings.http).or_else(|error| {
+    let port = HttpPort::open(&settings.current).or_else(|error| {
         // The port may belong to a daemon that runs with these settings already.
         DataDirectory::check_unused(&settings.current.node()?.data).and(Err(error))
     })?;
@@ -95,8 +95,7 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
 /// Runs a replica in this process with the settings in `file`, like `keepfs serve`.
 #[cfg(feature = "testing")]
 pub fn run_daemon(file: &Path, announce: impl Fn()) -> Result<(), Error> {
-    let examined = crate::config::DaemonConfig::examine_daemon(Some(file), Default::default())?;
-    run(Settings::fixed(examined.into_valid()?), announce)
+    run(Settings::fixed(Config::of_daemon(Some(file), Default::default())?), announce)
 }
 
 /// Sets up logging, panic handling and core dump protection, for a replica or an observer.
@@ -133,8 +132,8 @@ fn run_once(
 
         let point = settings.current.mount.as_deref().map(find_mount::resolved).transpose()?;
         let kept =
-            Predecessors::find(&node.data, settings.restarts.persistent_mount, point.as_deref())?;
-        Ok((Node::start_resuming(node, settings.history.limits(), kept.session())?, kept))
+            Predecessors::find(&node.data, settings.current.persistent_mount, point.as_deref())?;
+        Ok((Node::start_resuming(node, settings.current.history_limits(), kept.session())?, kept))
     });
     let (node, kept) = start.map_err(RunError::Fatal)?;
     host_names::keep_in(node.data());
@@ -142,7 +141,7 @@ fn run_once(
         logging::register_members(joined.members);
     }
     if node.tree().is_rehearsal() {
-        log::warn!("{}", FullStatus::REHEARSAL);
+        log::warn!("{}", Status::REHEARSAL);
     }
 
     let outcome = serve(settings, &node, kept, port, stop, memory, announce);
@@ -162,14 +161,13 @@ fn serve(
 ) -> Result<(), Error> {
     let config = &settings.current;
     let _pid_file = PidFile::write(node.data())?;
-    let backup = start_backup(settings, node)?;
+    let backup = start_backup(config, node)?;
     member_view::offer(node.bulk(), Arc::new(node.clone()));
     renewal::offer(node);
     let http = port.attach(node.data(), || Ok(http::replica_host(node, &backup)))?;
-    let mut zookeeper = ZooKeeperService::start(node, &backup, &settings.zookeeper)?;
-    let is_persistent = settings.restarts.persistent_mount;
-    let mounts =
-        ServedMounts::new(node, &backup, config, is_persistent, settings.restarts.lost_lock);
+    let mut zookeeper = ZooKeeperService::start(node, &backup, config)?;
+    let is_persistent = config.persistent_mount;
+    let mounts = ServedMounts::new(node, &backup, config, is_persistent, config.lost_lock);
     let admin_socket =
         AdminSocket::open(node, &backup, &mounts, zookeeper.listener(), config.run.as_deref())?;
     let outcome = mounts.start_all(config, kept).and_then(|()| {
@@ -233,8 +231,7 @@ fn stop_mounts(mounts: &ServedMounts, node: &Node, outcome: &Result<Option<i32>,
 }
 
 /// Starts the backup service, with the tree's own backup and the listener for restic.
-fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Error> {
-    let config = &settings.current;
+fn start_backup(config: &Config, node: &Node) -> Result<Arc<Backup>, Error> {
     let backup_config = BackupConfig {
         scrub: config.scrub.0,
         grace: config.grace.0,
@@ -248,7 +245,7 @@ fn start_backup(settings: &Settings<'_>, node: &Node) -> Result<Arc<Backup>, Err
         Backup::start_with_key_file(replicas(node), node.data(), backup_config, node.key_file())?;
 
     node.add_metrics(Arc::<Backup>::downgrade(&backup));
-    backup.back_up_tree(settings.history.tree_backup.0)?;
+    backup.back_up_tree(config.tree_backup.0)?;
     if let Some(address) = &config.restic_listen {
         backup.serve_restic(RestListener::bind(address, config.restic_certificate.as_deref())?)?;
     }
@@ -272,8 +269,8 @@ fn disable_core_dumps() {
 
 /// Raises the soft descriptor limit. The usual 1,024 is less than the number of observers that a
 /// replica can serve.
-pub fn raise_fd_limit(settings: &Settings<'_>) {
-    let wanted = if settings.zookeeper.listener().is_some() { LISTENER_FD_LIMIT } else { FD_LIMIT };
+pub fn raise_fd_limit(config: &Config) {
+    let wanted = if config.zookeeper_listener().is_some() { LISTENER_FD_LIMIT } else { FD_LIMIT };
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let current = current.map(|now| now.max(wanted.min(maximum.unwrap_or(u64::MAX))));
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });

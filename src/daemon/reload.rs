@@ -2,9 +2,7 @@
 
 use super::logging;
 use crate::cluster::health::SharedSettings;
-use crate::config::{
-    Config, DaemonConfig, HistoryConfig, HttpConfig, LoggingConfig, RestartConfig, ZooKeeperConfig,
-};
+use crate::config::Config;
 use crate::error::Error;
 use signal_hook::consts::SIGHUP;
 use std::fs::File;
@@ -12,13 +10,8 @@ use std::fs::File;
 /// A daemon's current settings, and the means to reload them.
 pub struct Settings<'a> {
     pub current: Config,
-    pub history: HistoryConfig,
-    pub http: HttpConfig,
-    pub logging: LoggingConfig,
-    pub restarts: RestartConfig,
-    pub zookeeper: ZooKeeperConfig,
     /// Reads the settings again. If `None`, SIGHUP stops the daemon.
-    pub loader: Option<&'a dyn Fn() -> Result<DaemonConfig, Error>>,
+    pub loader: Option<&'a dyn Fn() -> Result<Config, Error>>,
 }
 
 impl<'a> Settings<'a> {
@@ -26,33 +19,32 @@ impl<'a> Settings<'a> {
     ///
     /// A daemon with a terminal does not reload, because SIGHUP then means that the terminal was
     /// closed.
-    pub fn load(read: &'a dyn Fn() -> Result<DaemonConfig, Error>) -> Result<Settings<'a>, Error> {
+    pub fn load(read: &'a dyn Fn() -> Result<Config, Error>) -> Result<Settings<'a>, Error> {
         Ok(Settings::with_loaded(read()?, read))
     }
 
     /// Like [`Settings::load`], with settings that were already read.
     pub fn with_loaded(
-        loaded: DaemonConfig,
-        read: &'a dyn Fn() -> Result<DaemonConfig, Error>,
+        loaded: Config,
+        read: &'a dyn Fn() -> Result<Config, Error>,
     ) -> Settings<'a> {
         let has_terminal = File::open("/dev/tty").is_ok();
         Settings { loader: (!has_terminal).then_some(read), ..Settings::fixed(loaded) }
     }
 
     /// Returns settings that are never reloaded.
-    pub fn fixed(loaded: DaemonConfig) -> Settings<'a> {
-        let DaemonConfig { core: current, history, http, logging, restarts, zookeeper } = loaded;
-        Settings { current, history, http, logging, restarts, zookeeper, loader: None }
+    pub fn fixed(loaded: Config) -> Settings<'a> {
+        Settings { current: loaded, loader: None }
     }
 
     pub(super) fn shared(&self) -> SharedSettings {
         let bucket = self.current.bucket.as_deref().unwrap_or_default();
         let mut shared = SharedSettings::from([
             ("bucket".into(), bucket.trim_end_matches('/').into()),
-            ("tree_backup".into(), self.history.tree_backup.0.as_millis().to_string()),
+            ("tree_backup".into(), self.current.tree_backup.0.as_millis().to_string()),
         ]);
 
-        if let Some(listener) = self.zookeeper.listener() {
+        if let Some(listener) = self.current.zookeeper_listener() {
             let value = listener.publish_addresses.to_string();
             shared.insert("zookeeper_publish_addresses".into(), value);
         }
@@ -69,8 +61,7 @@ impl<'a> Settings<'a> {
     /// Logs the changed settings that need a restart. Invalid settings change nothing.
     pub fn reload(&mut self, apply: impl FnOnce(&Config) -> Result<(), Error>) {
         let Some(loader) = self.loader else { return };
-        let DaemonConfig { core: new, history, http, logging, restarts, zookeeper } = match loader()
-        {
+        let new = match loader() {
             Ok(new) => new,
             Err(error) => {
                 return log::error!("cannot reload the settings; keeping the old ones: {error}");
@@ -85,15 +76,7 @@ impl<'a> Settings<'a> {
             mount_options: new.mount_options.clone(),
             ..self.current.clone()
         };
-        let need_restart = [
-            effective.differences(&new),
-            self.history.differences(&history),
-            self.http.differences(&http),
-            self.logging.differences(&logging),
-            self.restarts.differences(&restarts),
-            self.zookeeper.differences(&zookeeper),
-        ]
-        .concat();
+        let need_restart = effective.differences(&new);
         if need_restart.is_empty() {
             log::info!("reloaded the settings");
         } else {

@@ -1,6 +1,6 @@
 //! Both ends of `keepfs key renew`, which moves an observer to the new key of a rotation.
 
-use crate::cluster::{Cluster, MemberStatus};
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::node::Node;
 use crate::peers::identity::{MountCertificate, Renewal, Role, request_number};
@@ -13,8 +13,6 @@ use std::time::Duration;
 /// The reply is `None` from a replica that has only one key.
 const SERVICE: Endpoint<(), Result<Option<Renewal>, String>> =
     Endpoint::new("renew-certificate", Duration::from_secs(5));
-/// The first release that accepts an endorsement.
-const FIRST_VERSION: [u32; 3] = [0, 1, 8];
 
 /// Stores the renewal of the first of `replicas` that has both keys.
 pub(crate) fn renew(replicas: &[String], certificate: &MountCertificate) -> Result<(), Error> {
@@ -33,7 +31,7 @@ pub(crate) fn renew(replicas: &[String], certificate: &MountCertificate) -> Resu
 
     Err(Error::Other(format!(
         "cannot renew the certificate: {}. That works between `keepfs key rotate begin` and \
-         `finish`, with replicas of 0.1.8 or later",
+         `finish`",
         reasons.join("; ")
     )))
 }
@@ -54,7 +52,7 @@ fn answer(node: &Node, call: &Call) -> io::Result<Result<Option<Renewal>, String
     let certificate = &call.chain()[0];
 
     // Whoever has the old key can make a certificate, but only an enrollment puts it in the log.
-    // The first releases recorded the number of the request there.
+    // A stored enrollment can have the number of the request in place of the key.
     let mut numbers = request_number(certificate).into_iter().chain([call.key()?]);
     let has_enrolled = numbers.any(|number| node.tree().has_enrolled(caller.incarnation, number));
     if caller.role != Role::Mount || !has_enrolled {
@@ -66,20 +64,6 @@ fn answer(node: &Node, call: &Call) -> io::Result<Result<Option<Renewal>, String
         return Ok(Ok(None));
     }
 
-    let members = node.status().members;
-    let older = Vec::from_iter(members.iter().filter(|it| is_too_old(it)).map(|it| &*it.name));
-    if !older.is_empty() {
-        return Ok(Err(format!("upgrade keepfs on {} first", older.join(", "))));
-    }
-
     log::info!("renewing the certificate of {}", caller.name);
     Ok(Renewal::issue(keyring.trusted(), certificate).map(Some).map_err(|it| it.to_string()))
-}
-
-/// A member that has never run has declared no version.
-fn is_too_old(member: &MemberStatus) -> bool {
-    member.version.as_ref().is_some_and(|version| {
-        let numbers = version.split(['.', '-', '+']).map_while(|part| part.parse::<u32>().ok());
-        numbers.lt(FIRST_VERSION)
-    })
 }

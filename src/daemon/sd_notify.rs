@@ -3,7 +3,6 @@
 //! The protocol is a datagram of `NAME=value` lines sent to `NOTIFY_SOCKET`. It is small enough to
 //! implement here instead of depending on the `sd-notify` crate.
 
-use crate::cluster::history::FullStatus;
 use crate::cluster::{Cluster, Status};
 use crate::util::escape;
 use std::ffi::OsStr;
@@ -78,19 +77,19 @@ impl ServiceNotifier {
         }
         if self.last_status_check.is_none_or(|at| at.elapsed() > STATUS_INTERVAL) {
             self.last_status_check = Some(Instant::now());
-            let full = FullStatus::of(cluster);
-            let mut status = summary(&full.status);
-            if full.status.quorum {
-                status.extend(
-                    full.health.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))),
+            let status = Status::examine(cluster);
+            let mut line = summary(&status);
+            if status.quorum {
+                line.extend(
+                    status.health.stalled_disks.iter().map(|it| format!("; {}", escape::line(it))),
                 );
             }
 
-            let offline = full.host.offline_mounts.iter();
-            status.extend(offline.map(|it| format!("; {}", escape::line(it))));
-            if status != self.status {
-                self.send(&format!("STATUS={status}"));
-                self.status = status;
+            let offline = status.host.offline_mounts.iter();
+            line.extend(offline.map(|it| format!("; {}", escape::line(it))));
+            if line != self.status {
+                self.send(&format!("STATUS={line}"));
+                self.status = line;
             }
         }
     }

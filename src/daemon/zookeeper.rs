@@ -1,13 +1,13 @@
 //! Runs the ZooKeeper front end in a replica's daemon, and connects it to the backup service.
 
 use crate::backup::Backup;
+use crate::backup_api::streams::StreamSink;
 use crate::cluster::Cluster;
 use crate::cluster::health::ListenerOffer;
-use crate::cluster::streams::StreamSink;
-use crate::config::ZooKeeperConfig;
+use crate::config::Config;
 use crate::error::Error;
 use crate::node::Node;
-use crate::tree::znodes::{WITHDRAWAL_LEVEL, ZnodeCommand};
+use crate::tree::znodes::ZnodeCommand;
 use crate::zookeeper::backup::{BackupService, BackupView};
 use crate::zookeeper::follow::cut_over::readiness;
 use crate::zookeeper::follow::cut_over::replica::Listener;
@@ -36,9 +36,9 @@ impl ZooKeeperService {
     pub fn start(
         node: &Node,
         backup: &Arc<Backup>,
-        config: &ZooKeeperConfig,
+        config: &Config,
     ) -> Result<ZooKeeperService, Error> {
-        let settings = config.listener();
+        let settings = config.zookeeper_listener();
         let listen = |settings: Settings| {
             let cluster = Arc::new(node.attach(CLIENT));
             let backup = backup.clone();
@@ -57,7 +57,7 @@ impl ZooKeeperService {
             server: settings.map(listen).transpose()?,
             follower: None,
             reaper: Reaper::default(),
-            sweep_interval: config.sweep_interval(),
+            sweep_interval: config.zookeeper_sweep_interval.0,
         })
     }
 
@@ -82,11 +82,8 @@ impl ZooKeeperService {
     fn tend(&mut self, node: &Node) {
         self.reaper.tick(node, &node.silent_sessions(), self.sweep_interval);
         let replica = node.id();
-        // During an upgrade, an address that works stays until all can be withdrawn at once.
-        let may_withdraw = self.server.is_none() || node.tree().level() >= WITHDRAWAL_LEVEL;
-        let is_stale = !self.publishes_address
-            && may_withdraw
-            && node.tree().znodes().client_address(replica).is_some();
+        let is_stale =
+            !self.publishes_address && node.tree().znodes().client_address(replica).is_some();
         if is_stale && let Some(session) = node.session() {
             let withdraw = ZnodeCommand::Announce { replica, address: None };
             node.submit(session, withdraw.to_command(), Box::new(drop));

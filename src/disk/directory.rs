@@ -207,11 +207,6 @@ impl DataDirectory {
         fingerprint::write(&path).map_err(Error::file("write", &path))
     }
 
-    /// Forwards to [`DataDirectory::settle`], for programs written against an earlier release.
-    pub fn stay(&self) -> Result<(), Error> {
-        self.settle()
-    }
-
     fn fingerprint_path(&self) -> PathBuf {
         self.path.join("place")
     }

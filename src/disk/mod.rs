@@ -31,14 +31,13 @@ mod replacement;
 pub(crate) mod seed;
 mod snapshots;
 
-#[doc(hidden)]
-pub use crate::compat::disk::*;
-
 pub use boot_ids::BootIds;
 pub use directory::DataDirectory;
 pub use identity::{FORMAT, Identity};
 pub use log::RaftLog;
-pub use log::files::{FaultInjector, FileOperation};
+pub use log::files::FaultInjector;
+#[cfg(feature = "testing")]
+pub use log::files::FileOperation;
 pub use snapshots::{ReceivedSnapshot, SnapshotFile, SnapshotReader, Snapshots};
 
 use raft::eraftpb::{Entry, HardState};

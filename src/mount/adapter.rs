@@ -6,6 +6,8 @@
 //! until their answer is current.
 
 use crate::mount::history::REQUEST_FILE;
+use crate::mount::kernel::device;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::locks::Range;
 use crate::mount::read_lease::{Read, Scope};
 use crate::mount::uncached::Needs;
@@ -13,27 +15,36 @@ use crate::mount::{Caller, Mount, control, ops};
 use crate::tree::Ino;
 use crate::util::test_points::Point;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier,
-    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
-    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite,
-    ReplyXattr, Request, TimeOrNow, WriteFlags,
+    AccessFlags, Config, CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType,
+    Filesystem, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, LockType, Mode, Notifier,
+    OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags, ReplyAttr, ReplyCopyFileRange,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl,
+    ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+    Request, RequestId, SecurityContext, Session, SessionACL, SetAttr, StatxMask, Whence,
+    WriteFlags, XattrFlags,
 };
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+
+/// The kernel's value for a user or group that it cannot name. It matches no file's owner.
+const NO_ID: u32 = u32::MAX;
 
 /// The filesystem that fuser calls for each request.
 pub struct Adapter(pub Arc<Mount>);
 
 impl Adapter {
     fn caller(&self, req: &Request) -> Caller {
-        self.0.core.pending.deadlines.note(req.unique().0, req.pid());
+        self.0.core.pending.deadlines.note(req.request_id().0, req.pid());
         self.0.inotify.likely_watchers.note_call(req.pid());
-        Caller { uid: req.uid(), gid: req.gid(), pid: req.pid() }
+
+        let uid = req.uid().unwrap_or(NO_ID);
+        let gid = req.gid().unwrap_or(NO_ID);
+        Caller { uid, gid, pid: req.pid() }
     }
 
     /// Translates a FUSE node id to the tree's inode number.
@@ -44,9 +55,30 @@ impl Adapter {
     }
 }
 
+/// Returns fuser's notifier for the connection `device`, for its `resend`. That puts all requests
+/// that were read and not answered back at the head of the kernel's queue, and fails before Linux
+/// 6.9.
+///
+/// fuser gives a notifier only to a session. A keeper has none, and a leaving daemon has
+/// disconnected its own, so this opens one that never runs.
+pub(super) fn notifier(device: &File) -> io::Result<Notifier> {
+    struct Unserved;
+    impl Filesystem for Unserved {}
+
+    let open = |socket| Session::from_fd(Unserved, socket, SessionACL::Owner, Config::default());
+    let session = device::with_init(InitFlags::FUSE_HAS_RESEND.bits(), open)?;
+
+    // SAFETY: `session` owns the number, and its notifier only writes to it.
+    unsafe { device::redirect(session.as_fd().as_raw_fd(), device) }?;
+    Ok(session.notifier())
+}
+
 impl Filesystem for Adapter {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         self.0.core.negotiate(config)
+    }
+    fn interrupt(&self, _: &Request, _: RequestId) -> Result<(), Errno> {
+        Err(Errno::ENOSYS) // `pending/interrupts.rs` finds the signals, and says why
     }
 
     fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -85,27 +117,31 @@ impl Filesystem for Adapter {
             Err(errno) => reply.error(errno),
         });
     }
+    fn statx(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: Option<FileHandle>,
+        _: StatxMask,
+        reply: ReplyStatx,
+    ) {
+        reply.error(Errno::ENOSYS); // the kernel then sends GETATTR
+    }
     fn setattr(
         &self,
         req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         fh: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_attributes(self.admit(ino), reply);
         }
+
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let mode = mode.map(|mode| mode.bits().into());
         let args = ops::SetattrArgs { mode, uid, gid, size, atime, mtime };
         self.0.setattr(self.caller(req), self.admit(ino), args, fh.map(u64::from), reply);
     }
@@ -121,28 +157,38 @@ impl Filesystem for Adapter {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         rdev: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_create(reply);
         }
-        self.0.mknod(self.caller(req), self.admit(parent), name.as_bytes(), mode, rdev, reply);
+
+        let caller = self.caller(req);
+        let mode = mode.bits().into();
+        self.0.mknod(caller, self.admit(parent), name.as_bytes(), (kind, rdev), mode, reply);
     }
     fn mkdir(
         &self,
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_create(reply);
         }
+
+        let mode = mode.bits().into();
         self.0.mkdir(self.caller(req), self.admit(parent), name.as_bytes(), mode, reply);
     }
     fn symlink(
@@ -151,6 +197,8 @@ impl Filesystem for Adapter {
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         if self.0.inotify.is_helper(req.pid()) {
@@ -188,6 +236,7 @@ impl Filesystem for Adapter {
         to: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if self.0.inotify.is_helper(req.pid()) {
@@ -207,15 +256,33 @@ impl Filesystem for Adapter {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        flags: i32,
+        mode: Mode,
+        _: Mode,
+        flags: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.0.create(self.caller(req), self.admit(parent), name.as_bytes(), mode, flags, reply);
+        let mode = mode.bits().into();
+        self.0.create(self.caller(req), self.admit(parent), name.as_bytes(), mode, flags.0, reply);
         Point::CreateDispatched.reach();
     }
-    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn tmpfile(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
+        reply.error(Errno::ENOSYS); // `O_TMPFILE` then fails with EOPNOTSUPP
+    }
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         if self.0.inotify.is_helper(req.pid()) {
             return self.0.inotify.helper_open(reply);
         }
@@ -268,6 +335,7 @@ impl Filesystem for Adapter {
         reply: ReplyWrite,
     ) {
         let args = ops::WriteArgs { offset, data, write_flags, flags: flags.0 };
+        let reply = WriteReply::Write(reply);
         self.0.write(self.caller(req), self.admit(ino), fh.into(), args, reply);
         Point::WriteDispatched.reach();
     }
@@ -306,7 +374,7 @@ impl Filesystem for Adapter {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.0.fallocate(
@@ -314,7 +382,7 @@ impl Filesystem for Adapter {
             self.admit(ino),
             fh.into(),
             (offset, length),
-            mode,
+            mode.bits(),
             reply,
         );
     }
@@ -323,8 +391,8 @@ impl Filesystem for Adapter {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         let ino = self.admit(ino);
@@ -345,7 +413,7 @@ impl Filesystem for Adapter {
         to_offset: u64,
         length: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let caller = self.caller(req);
         let args = ops::CopyArgs { from: from.0, from_offset, to: to.0, to_offset, length };
@@ -353,7 +421,7 @@ impl Filesystem for Adapter {
             Read { ino: self.admit(ino), thread: req.pid(), scope: Scope::Tree, is_open: true };
 
         self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {
-            Ok(()) => mount.copy_range(caller, &args, reply),
+            Ok(()) => mount.copy_range(caller, &args, WriteReply::Copy(reply)),
             Err(errno) => reply.error(errno),
         });
     }
@@ -395,7 +463,7 @@ impl Filesystem for Adapter {
     }
     fn statfs(&self, req: &Request, ino: INodeNo, reply: ReplyStatfs) {
         let ino = self.admit(ino);
-        self.0.parking.answer(req.pid(), || self.0.statfs_at(ino, reply));
+        self.0.parking.answer(req.pid(), || self.0.statfs(ino, reply));
     }
 
     fn setxattr(
@@ -404,10 +472,12 @@ impl Filesystem for Adapter {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
+        let flags = flags.bits();
         self.0.setxattr(self.caller(req), self.admit(ino), name.as_bytes(), value, flags, reply);
     }
     fn getxattr(&self, req: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -445,12 +515,11 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
-        _: u32,
+        typ: LockType,
         reply: ReplyLock,
     ) {
         let range = Range { ino: self.admit(ino), fh: fh.0, owner: owner.0, start, end };
-        self.0.core.after_catching_up(&self.0, move |mount| mount.getlk(range, typ, reply));
+        self.0.core.after_catching_up(&self.0, move |mount| mount.locks.getlk(range, typ, reply));
     }
     fn setlk(
         &self,
@@ -460,12 +529,27 @@ impl Filesystem for Adapter {
         owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
+        typ: LockType,
         _: u32,
         sleep: bool,
         reply: ReplyEmpty,
     ) {
         let range = Range { ino: self.admit(ino), fh: fh.0, owner: owner.0, start, end };
+        self.0.setlk_after_drafts(self.caller(req), range, typ, sleep, reply);
+    }
+    fn flock(
+        &self,
+        req: &Request,
+        ino: INodeNo,
+        fh: FileHandle,
+        owner: LockOwner,
+        typ: LockType,
+        _: u32,
+        sleep: bool,
+        reply: ReplyEmpty,
+    ) {
+        let range = Range::of_flock(self.admit(ino), fh.0, owner.0);
+        self.0.locks.note_flock(range);
         self.0.setlk_after_drafts(self.caller(req), range, typ, sleep, reply);
     }
 
@@ -503,9 +587,8 @@ impl Filesystem for Adapter {
         _: &Request,
         _: INodeNo,
         _: FileHandle,
-        _: PollNotifier,
         _: PollEvents,
-        _: PollFlags,
+        _: Option<PollNotifier>,
         reply: ReplyPoll,
     ) {
         reply.error(Errno::ENOSYS); // always ready, as files are

@@ -7,7 +7,7 @@
 use crate::cluster::health::paths::Paths;
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::mount::MountCore;
-use crate::tree::{Close, Command, Ino, Purpose, SessionId, WRITERS_LEVEL, WriteCommand};
+use crate::tree::{Close, Command, Ino, Purpose, SessionId, WriteCommand};
 use crate::util::threads::Shutdown;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
@@ -78,7 +78,7 @@ impl MountCore {
     /// Adds the queued closes to a command, and that its file stays open. Returns those closes,
     /// which must be queued again if the command fails.
     pub(super) fn add_closes(&self, command: &mut Command, stays_open: bool) -> Vec<Close> {
-        if !command.op().carries_closes() || self.cluster.tree().level() < WRITERS_LEVEL {
+        if !command.carries_closes() {
             return Vec::new();
         }
 

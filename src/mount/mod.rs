@@ -65,8 +65,7 @@ mod blocking_calls;
 mod caching;
 mod close_reports;
 mod commands;
-#[doc(hidden)]
-pub mod control;
+pub(crate) mod control;
 mod drafts;
 mod ephemeral;
 pub(crate) mod guard;
@@ -76,8 +75,7 @@ mod holdings;
 mod hooks;
 mod hosted;
 mod in_flight;
-#[doc(hidden)]
-pub mod inotify;
+pub(crate) mod inotify;
 mod invalidate;
 mod journal;
 pub(crate) mod keeper;
@@ -91,7 +89,6 @@ mod parking;
 mod pending;
 mod read_lease;
 mod recovery;
-pub(crate) mod released;
 mod saved;
 mod setup;
 mod submit;
@@ -99,13 +96,10 @@ mod tickets;
 mod uncached;
 mod view;
 
-#[doc(hidden)]
-pub use crate::compat::mount::*;
-
+use crate::backup_api::snapshots::SnapshotStore;
+use crate::backup_api::streams::StreamStore;
 use crate::cluster::Cluster;
 use crate::cluster::mount_host::LostLock;
-use crate::cluster::snapshots::SnapshotStore;
-use crate::cluster::streams::StreamStore;
 use crate::error::Error;
 use crate::procfs::exit_watch::ProcessWatch;
 use crate::tree::{Ino, SessionId};

@@ -80,18 +80,6 @@ impl Mount {
         inherited
     }
 
-    /// Records the locks that release 0.1.4 has handed over, which kept no holdings.
-    pub(super) fn rebuild_holdings(&self, session: SessionId) {
-        let locks = self.core.cluster.frozen().locks();
-
-        for view in locks.iter().filter(|it| it.session == session && it.token.is_some()) {
-            match view.ticket {
-                Some((_, ticket)) => self.tickets.add_holding(view, ticket),
-                None => self.locks.add_holding(view),
-            }
-        }
-    }
-
     /// Reopens the handles that hold locks, in place of a saved state.
     pub(super) fn recover_locks(&self) {
         let handles = &self.core.handles;
@@ -220,12 +208,7 @@ impl Mount {
         let ended_jobs = ended_jobs.map(|key| (key, jobs::unregister(key.1)));
 
         for (key, command) in ended_jobs.chain(locks.filter_map(|view| accounts.release(&view))) {
-            self.core.pending.releases.release(
-                session,
-                key,
-                tree.lowered(command),
-                Box::new(|| ()),
-            );
+            self.core.pending.releases.release(session, key, command, Box::new(|| ()));
         }
         self.ephemerals.recover(tree, session, &owners);
     }

@@ -17,7 +17,7 @@ use crate::mount::pending::replies::{CancelCheck, Cancellable, ReplyId, is_endin
 use crate::mount::{Caller, MountCore};
 use crate::procfs::capabilities::Privileges;
 use crate::procfs::processes;
-use crate::tree::history::{Author, Origin};
+use crate::tree::history::Author;
 use crate::tree::{Command, Ino, NOBODY, Refusal, Reply, SessionId, TicketInfo};
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -479,12 +479,11 @@ impl MountCore {
         }
     }
 
-    /// Adapts a command to the cluster's feature level, and adds its author for the history and
-    /// the reserve.
+    /// Adds a command's author, for the history and the reserve.
     fn for_the_log(&self, caller: Caller, issuer: Option<Issuer>, command: Command) -> Command {
         let Caller { uid, pid, .. } = caller;
         let tree = self.cluster.tree();
-        let command = tree.lowered(command);
+
         match (issuer, self.cluster.history()) {
             (Some(issuer), _) => tree.with_origin(command, issuer.origin(uid, tree.zxid())),
             (None, Some(_)) => tree.with_author(command, Author { uid, pid }),
@@ -494,7 +493,7 @@ impl MountCore {
 
     /// Returns the user's command for which `thread` submits `command`, if the log can record it.
     fn issuer_of(&self, thread: u32, command: &Command) -> Option<Issuer> {
-        if thread == 0 || !command.op().takes_origin() || !self.records_origins() {
+        if thread == 0 || !command.takes_origin() || !self.records_origins() {
             return None;
         }
 
@@ -505,7 +504,7 @@ impl MountCore {
     }
 
     pub(super) fn records_origins(&self) -> bool {
-        self.cluster.history().is_some() && self.cluster.tree().level() >= Origin::LEVEL
+        self.cluster.history().is_some()
     }
 
     /// Returns the ids and capabilities with which the caller acts. May read `/proc`.

@@ -22,6 +22,7 @@ impl ClientState {
 /// A client's session and pending requests, in transit between two nodes.
 ///
 /// If it is dropped, the pending requests are never answered.
+#[non_exhaustive]
 pub struct DetachedClient {
     /// The session state.
     pub client: Client,

@@ -22,7 +22,7 @@ const SERVICE: Endpoint<Json<DiskStall>, ()> = Endpoint::new("disk-stall", REPOR
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How long a report counts if its sender falls silent.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after a failed call. A release without the service refuses every call.
+/// The pause after a failed call.
 const REDIAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts to watch the local disk, and to accept the peers' reports.

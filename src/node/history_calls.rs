@@ -5,41 +5,34 @@ use crate::cluster::history::{HistoryStore, Reach};
 use crate::error::Error;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::{Call, Endpoint};
-use crate::peers::rpc::history::{self as rpc, SELECT_SERVICE, SERVICE, Transfer};
-use crate::tree::history::Selection;
+use crate::peers::rpc::call::Call;
+use crate::peers::rpc::history::{self as rpc, SERVICE};
 use crate::tree::{ReplicaId, Zxid};
-use bincode::{Decode, Encode};
 use std::io;
 use std::sync::Arc;
 
-/// Offers the history's services, and starts to fetch what the history lacks.
+/// Offers the history's service, and starts to fetch what the history lacks.
 pub fn connect(shared: &Arc<Shared>) -> Result<(), Error> {
-    offer(shared, &SERVICE, Selection::everything);
-    offer(shared, &SELECT_SERVICE, std::convert::identity);
+    offer(shared);
 
     let node = Arc::downgrade(shared);
     let peers = move || node.upgrade().map(|shared| peers(&shared)).unwrap_or_default();
     shared.history.start_fetching(Box::new(peers))
 }
 
-fn offer<Request: Encode + Decode<()> + 'static>(
-    shared: &Shared,
-    service: &'static Endpoint<Request, Transfer>,
-    to_selection: fn(Request) -> Selection,
-) {
+fn offer(shared: &Shared) {
     let history = Arc::clone(&shared.history);
     let serve = move |mut call: Call| {
         // Two replicas that fetch must not wait for each other.
         let is_fetcher = call.subject()?.role == Role::Replica;
-        let selection = to_selection(service.accept(&mut call)?);
+        let selection = SERVICE.accept(&mut call)?;
 
         rpc::send(call, |each| match is_fetcher {
             true => history.read_stored(&selection, each).map(drop),
             false => history.select(&selection, each),
         })
     };
-    shared.services.peers.bulk().offer(service.name, Arc::new(serve));
+    shared.services.peers.bulk().offer(SERVICE.name, Arc::new(serve));
 }
 
 /// Returns the other members' histories, the leader's first.

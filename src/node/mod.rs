@@ -60,9 +60,6 @@ mod storage;
 mod tests;
 mod unsynced;
 
-#[doc(hidden)]
-pub use crate::compat::node::*;
-
 pub use crate::cluster::{
     Answer, Cluster, Done, Event, Failure, MemberStatus, SessionCallback, Status,
 };

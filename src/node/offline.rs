@@ -5,9 +5,6 @@
 //! * `replay` returns the tree at the end of its log.
 //! * [`stand_alone`] forces a new single-member cluster after a permanent loss of quorum.
 
-#[doc(hidden)]
-pub use crate::compat::node_offline::*;
-
 use super::startup::{recovery, single_member};
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, seed};
 use crate::error::Error;
@@ -23,8 +20,9 @@ use std::path::{Path, PathBuf};
 /// The size of one read from the log, in bytes.
 const READ_BYTES: u64 = 4 << 20;
 
-/// A summary of a data directory, as printed by `keepfs inspect`. It contains no secrets.
+/// A summary of a data directory, as printed by `keepfs debug inspect`. It has no secrets.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct Inspection {
     pub data: PathBuf,
     /// The process that is using the directory, if any. The log is then not read.
@@ -43,6 +41,7 @@ pub struct Inspection {
 
 /// A member, as recorded in the identity file.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct InspectedMember {
     pub id: u64,
     pub name: String,
@@ -54,6 +53,7 @@ pub struct InspectedMember {
 
 /// The Raft hard state and the extent of the log.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct InspectedLog {
     pub term: u64,
     /// The id of the replica voted for in this term, or 0.
@@ -67,6 +67,7 @@ pub struct InspectedLog {
 
 /// A Raft snapshot file.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct InspectedSnapshot {
     pub index: u64,
     pub term: u64,
@@ -167,6 +168,7 @@ pub(crate) fn replay(data: &Path) -> Result<StoppedReplica, Error> {
 
 /// The result of [`stand_alone`].
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct ForcedRecovery {
     pub name: String,
     /// The index of the last entry in the recovered tree.

@@ -67,9 +67,6 @@ pub enum Job {
         client: ClientId,
         reply: Sender<Option<KeptSession>>,
     },
-    HastenKeepAlive {
-        client: ClientId,
-    },
     CloseSessionAtStop {
         client: ClientId,
     },
@@ -87,10 +84,6 @@ pub enum Job {
     CloseClient {
         client: ClientId,
     },
-    OutlastLease {
-        client: ClientId,
-    },
-    FailPending,
     ReadLease {
         client: ClientId,
         done: LeaseCallback,

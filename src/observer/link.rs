@@ -236,9 +236,6 @@ impl Link {
                     self.shared.send_job(upstream.job(LinkEvent::Silent));
                     continue;
                 }
-                if is_first {
-                    self.stop_narrowing();
-                }
             }
 
             silent_for = Duration::ZERO;
@@ -296,20 +293,16 @@ impl Link {
 
     fn name_wanted_paths(&self, replica: &WriteHalf) -> io::Result<()> {
         // A tree that has begun with the log goes on with it.
-        if self.shared.tree.read().zxid() > 0 {
-            self.stop_narrowing();
-        }
+        let tree = self.shared.tree.read();
+        let follows_log = tree.zxid() > 0 && !tree.is_projection();
+        drop(tree);
+        self.shared.wanted.lock().take_if(|_| follows_log);
+
         let Some(wanted) = &*self.shared.wanted.lock() else { return Ok(()) };
 
         let mut frame = Vec::new();
         append(&mut frame, kind::WANTED_PATHS, wanted)?;
         replica.write(&frame)
-    }
-
-    /// Asks for the whole tree from now on, unless this host has a projection. An older replica
-    /// closes a connection that names paths.
-    fn stop_narrowing(&self) {
-        self.shared.wanted.lock().take_if(|_| !self.shared.tree.read().is_projection());
     }
 }
 

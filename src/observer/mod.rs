@@ -76,9 +76,6 @@ mod stall;
 pub mod state;
 mod status;
 
-#[doc(hidden)]
-pub use crate::compat::observer::*;
-
 use crate::cluster::activity::Activity;
 use crate::cluster::cache_control::CacheControl;
 use crate::cluster::feed::Reader;

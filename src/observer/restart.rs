@@ -23,7 +23,6 @@ impl Observer {
             for replica in replicas {
                 let dial = move |service: &str| self.call_replica(replica, service);
                 let ask = move || {
-                    // It may be down, or run a release without the service.
                     if let Err(error) = PREPARE_RESTART.call(dial, &()) {
                         log::debug!("replica {replica} has not prepared a snapshot: {error}");
                     }

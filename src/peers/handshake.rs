@@ -2,7 +2,8 @@
 //!
 //! TLS authenticates the peer's certificate. The dialer then sends a [`Hello`], and the listener
 //! replies with a [`Welcome`] or a [`TurnedAway`]. It rejects a replica of another cluster, one
-//! that dialed the wrong replica, and one that is not a member.
+//! that dialed the wrong replica, and one that is not a member. Both sides also refuse a peer whose
+//! release is too old ([`oldest_release`]).
 //!
 //! Each side also sends the latest boot id that it has seen from the other. A replica that does not
 //! recognize that id is running on a wiped or rolled-back data directory.
@@ -23,6 +24,7 @@
 
 use super::Shared;
 use super::identity::{Role, Subject};
+use super::oldest_release;
 use super::wire::dial::dial_until;
 use super::wire::framed::{Frames, kind};
 use super::wire::tls_stream::TlsStream;
@@ -167,7 +169,18 @@ impl Shared {
                 format!("replica {to} is not a member"),
             ));
         };
-        self.hints.dial(&member, |member| self.dial(member, purpose))
+
+        // Only the link asks a member for its release. Other connections rely on its finding.
+        if purpose != Purpose::Messages {
+            self.release_refusal(to).map_or(Ok(()), Err)?;
+            return self.hints.dial(&member, |member| self.dial(member, purpose));
+        }
+
+        self.hints.dial(&member, |member| {
+            let frames = self.dial(member, purpose)?;
+            oldest_release::check_replica(frames.wire(), || self.dial(member, Purpose::Bulk))?;
+            Ok(frames)
+        })
     }
 
     /// Dials `member`, which may have been removed, and performs the handshake.
@@ -179,6 +192,7 @@ impl Shared {
                 let text = format!("{} answers there, not {}", subject.name, member.name);
                 return Err(denied(text.into()));
             }
+            oldest_release::check_protocol(&wire, &subject.name)?;
             Ok((wire, subject))
         })?;
         let mut frames = Frames::new(wire);
@@ -242,6 +256,18 @@ impl Shared {
         );
         handler.is_copy(&text);
         Err(text.into())
+    }
+
+    /// Rejects a dialer whose release is too old.
+    pub(super) fn check_release(
+        &self,
+        wire: &TlsStream,
+        subject: &Subject,
+        hello: &Hello,
+    ) -> Result<(), TurnedAway> {
+        let refusal = oldest_release::check_protocol(wire, &subject.name).err();
+        let refusal = refusal.or_else(|| self.release_refusal(hello.from));
+        refusal.map_or(Ok(()), |refusal| Err(refusal.to_string().into()))
     }
 
     /// Authorizes a peer by its certificate and its hello. Returns the reply and the peer's
@@ -405,11 +431,20 @@ pub(crate) fn greet_as_non_member(
     client: &Arc<ClientConfig>,
     purpose: Purpose,
 ) -> io::Result<(Frames, Welcome)> {
+    let reached = stream.peer_addr()?.to_string();
     let wire = TlsStream::dial(stream, client.clone(), HELLO_TIMEOUT)?;
-    if wire.subject()?.role != Role::Replica {
+    let subject = wire.subject()?;
+    if subject.role != Role::Replica {
         return Err(denied(format!("{address} is not a replica").into()));
     }
-    handshake_as_non_member(wire, purpose)
+    oldest_release::check_protocol(&wire, &subject.name)?;
+
+    let (frames, welcome) = handshake_as_non_member(wire, purpose)?;
+    if purpose == Purpose::Observe {
+        let dial_bulk = || Ok(connect_as_non_member(&reached, client.clone(), Purpose::Bulk)?.0);
+        oldest_release::check_replica(frames.wire(), dial_bulk)?;
+    }
+    Ok((frames, welcome))
 }
 
 /// Performs the handshake as a non-member on an established TLS stream.

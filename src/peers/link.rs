@@ -8,7 +8,9 @@
 //! wait behind large entries. To the peer both are ordinary connections. The urgent link is dialed
 //! after the main one and closes with it. While it is down, the main link carries its messages.
 
+use super::accept::Remote;
 use super::handshake::{HELLO_TIMEOUT, Purpose};
+use super::oldest_release::TooOld;
 use super::wire::dial::unconfirmed_rotation;
 use super::wire::framed::{self, Frames, kind};
 use super::wire::tcp_info;
@@ -42,6 +44,8 @@ pub struct Link {
     urgent: Option<Arc<Link>>,
     /// Set if the last dial has failed on a certificate.
     key_refusal: Mutex<Option<AuthenticationError>>,
+    /// Set if it has found the peer's release too old.
+    release_refusal: Mutex<Option<TooOld>>,
 }
 
 #[derive(Default)]
@@ -86,6 +90,7 @@ impl Link {
             outbox: Mutex::default(),
             work: Condvar::new(),
             key_refusal: Mutex::default(),
+            release_refusal: Mutex::default(),
         });
         let threads = shared.threads.spawner();
         let dialer = Dialer { link: link.clone(), shared, handler, last_error: None };
@@ -124,6 +129,10 @@ impl Link {
 
     pub(super) fn key_refusal(&self) -> Option<AuthenticationError> {
         self.key_refusal.lock().clone()
+    }
+
+    pub(super) fn release_refusal(&self) -> Option<TooOld> {
+        self.release_refusal.lock().clone()
     }
 
     /// Tells an urgent link whether the main link is connected.
@@ -238,6 +247,7 @@ impl Dialer {
             let refusal =
                 error.and_then(|it| AuthenticationError::of(it).or(unconfirmed_rotation(it)));
             *self.link.key_refusal.lock() = refusal.cloned();
+            self.note_release(error.and_then(TooOld::of));
 
             match dialed {
                 Ok(frames) => {
@@ -265,6 +275,17 @@ impl Dialer {
             self.handler.unreachable(self.link.peer);
             self.back_off(backoff);
             backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Records whether the peer is too old. If so, closes the connections that it has made before
+    /// this was known.
+    fn note_release(&self, refusal: Option<&TooOld>) {
+        *self.link.release_refusal.lock() = refusal.cloned();
+
+        if refusal.is_some() {
+            let peer = Remote::Replica(self.link.peer);
+            self.shared.listener.retain_connections(|remote| *remote != peer);
         }
     }
 

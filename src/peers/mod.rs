@@ -1,4 +1,5 @@
-//! The network transport between replicas, and between observers and replicas.
+//! The network transport between replicas, and between observers and replicas. Only the join
+//! token, [`identity::Token`], is public.
 //!
 //! Every connection uses mutual TLS with certificates of the cluster ([`identity`]). One thread
 //! handles all connections that have not authenticated yet, under strict limits. A handshake then
@@ -8,14 +9,14 @@
 //!   the others dial. Messages may be lost, but are never corrupted, misdelivered or reordered
 //!   within a connection. Heartbeats and keep-alives use a second connection, so they can overtake
 //!   other messages.
-//! * **Bulk transfers** ([`rpc::bulk`]). Raft snapshots and backup files each get their own
+//! * **Bulk transfers** (`rpc::bulk`). Raft snapshots and backup files each get their own
 //!   connection.
-//! * **Observers** ([`rpc::observer`]). The replica streams its log and forwards the observer's
+//! * **Observers** (`rpc::observer`). The replica streams its log and forwards the observer's
 //!   proposals.
-//! * **Joining.** A host exchanges a token for credentials ([`redeem`]). A new replica then asks to
-//!   be added ([`ask_to_join`]).
+//! * **Joining.** A host exchanges a token for credentials (`redeem`). A new replica then asks to
+//!   be added (`ask_to_join`).
 //!
-//! [`Peers`] owns a replica's connections and reports events to a [`PeerHandler`].
+//! `Peers` owns a replica's connections and reports events to a `PeerHandler`.
 
 mod accept;
 mod ex_members;
@@ -28,31 +29,37 @@ pub mod identity;
 mod link;
 mod liveness_probe;
 mod log_limit;
+mod oldest_release;
 mod peer_connection;
 mod receiver;
+#[cfg(feature = "testing")]
 pub mod rpc;
+#[cfg(not(feature = "testing"))]
+pub(crate) mod rpc;
+#[cfg(feature = "testing")]
 pub mod wire;
+#[cfg(not(feature = "testing"))]
+pub(crate) mod wire;
 
-#[doc(hidden)]
-pub use crate::compat::peers::*;
-
-pub use accept::Listener;
-pub use handshake::{Reason, TurnedAway, Welcome};
-pub use receiver::{Connections, PeerReader};
-pub use rpc::enroll::{EnrollError, redeem, redeem_mount};
-pub use rpc::join::cluster_at;
-pub use wire::split::{ReadHalf, WriteHalf};
+internal! { pub use accept::Listener; }
+internal! { pub use handshake::{Reason, TurnedAway, Welcome}; }
+internal! { pub use receiver::PeerReader; }
+internal! { pub use rpc::enroll::{EnrollError, redeem, redeem_mount}; }
+internal! { pub use rpc::join::cluster_at; }
+internal! { pub use wire::split::{ReadHalf, WriteHalf}; }
 
 use crate::error::Error;
 use crate::replica::PeerMessage;
 use crate::tree::{Incarnation, Level, Member, ReplicaId, Zxid};
 use crate::util::threads::ThreadGroup;
+use crate::util::visibility::internal;
 use crate::util::waker::Waker;
 use accept::Remote;
 use ex_members::ExMembers;
 use identity::{Credentials, Keyring, Role, Subject};
 use link::Link;
 use liveness_probe::LastAddresses;
+use oldest_release::TooOld;
 use parking_lot::{Mutex, RwLock};
 use receiver::SharedReceiver;
 use rpc::bulk::Bulk;
@@ -66,77 +73,85 @@ use std::time::{Duration, Instant};
 use wire::framed::Frames;
 use wire::tls_stream::AuthenticationError;
 
-/// This replica's identity and its initial view of the cluster.
-#[derive(Clone, Debug)]
-pub struct PeersConfig {
-    pub id: ReplicaId,
-    pub name: String,
-    pub incarnation: Incarnation,
-    /// The boot id, which differs for each process of this replica.
-    pub start: u64,
-    /// Hash of the bootstrap member list; 0 if this replica joined later.
-    pub bootstrap: u64,
-    pub cluster: Option<u128>,
-    pub members: Vec<Member>,
-    pub keyring: Keyring,
-}
-
-/// The callbacks through which the transport reports to its replica. They run on the transport's
-/// threads.
-pub trait PeerHandler: Send + Sync {
-    /// Delivers messages that are not read through [`Peers::reader`]. Blocking here applies
-    /// backpressure to the sender.
-    fn received(&self, from: ReplicaId, messages: Vec<PeerMessage>);
-    /// Reports that messages to `peer` were lost or will be.
-    fn unreachable(&self, peer: ReplicaId);
-    /// Reports that the process of `peer` has exited.
-    fn deserted(&self, peer: ReplicaId);
-    /// Returns this replica's applied index.
-    fn applied(&self) -> Zxid;
-    /// Adds a replica that supports feature level `level`. Returns the new membership, or the
-    /// reason for the rejection.
-    fn join(
-        &self,
-        name: &str,
-        address: &str,
-        incarnation: Incarnation,
-        level: Level,
-    ) -> Result<Vec<Member>, String>;
-    /// Records the use of an authentic token in the log. Fails if the log does not allow it.
-    fn redeem(&self, token: u64, name: &str, joiner: u64) -> Result<(), EnrollError>;
-    /// Returns whether mounts that enrolled with `token` may connect, according to the local tree.
-    fn admits_mounts(&self, token: u64) -> bool;
-    /// Classifies a token that [`PeerHandler::admits_mounts`] has denied: `Forgotten` if it is
-    /// revoked, `Cluster` if a quorum does not know it, and `Other` if this replica may be behind.
-    fn classify_denied_token(&self, _token: u64) -> Reason {
-        Reason::Other
+internal!(
+    /// This replica's identity and its initial view of the cluster.
+    #[derive(Clone, Debug)]
+    pub struct PeersConfig {
+        pub id: ReplicaId,
+        pub name: String,
+        pub incarnation: Incarnation,
+        /// The boot id, which differs for each process of this replica.
+        pub start: u64,
+        /// Hash of the bootstrap member list; 0 if this replica joined later.
+        pub bootstrap: u64,
+        pub cluster: Option<u128>,
+        pub members: Vec<Member>,
+        pub keyring: Keyring,
     }
-    /// Returns whether the mounts of an admitted token may read everything.
-    fn reads_whole_tree(&self, _token: u64) -> bool {
-        true
-    }
-    /// Serves an observer, or keeps `frames` for another thread to do so. `key` is the key number
-    /// of its certificate.
-    fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()>;
-    /// Durably records the incarnation and boot id of member `id`. Called before any of its
-    /// messages are delivered. An error closes the connection.
-    fn meet(&self, id: ReplicaId, incarnation: Incarnation, start: u64) -> Result<(), String>;
-    /// Returns the latest boot id seen from member `id`, or 0 if there is none.
-    fn remembered(&self, id: ReplicaId) -> u64;
-    /// Returns whether this data directory has recorded the boot id `start`.
-    fn has_lived_through(&self, start: u64) -> bool;
-    /// Reports that a peer has shown this data directory to be an old copy.
-    fn is_copy(&self, reason: &str);
-    /// Reports that a member has rejected this replica's handshake.
-    fn turned_away(&self, by: ReplicaId, rejection: &TurnedAway);
-}
+);
 
-/// The connections of one replica. Cheap to clone.
-#[derive(Clone)]
-pub struct Peers {
-    shared: Arc<Shared>,
-    bulk: Bulk,
-}
+internal!(
+    /// The callbacks through which the transport reports to its replica. They run on the
+    /// transport's threads.
+    pub trait PeerHandler: Send + Sync {
+        /// Delivers messages that are not read through [`Peers::reader`]. Blocking here applies
+        /// backpressure to the sender.
+        fn received(&self, from: ReplicaId, messages: Vec<PeerMessage>);
+        /// Reports that messages to `peer` were lost or will be.
+        fn unreachable(&self, peer: ReplicaId);
+        /// Reports that the process of `peer` has exited.
+        fn deserted(&self, peer: ReplicaId);
+        /// Returns this replica's applied index.
+        fn applied(&self) -> Zxid;
+        /// Adds a replica that supports feature level `level`. Returns the new membership, or the
+        /// reason for the rejection.
+        fn join(
+            &self,
+            name: &str,
+            address: &str,
+            incarnation: Incarnation,
+            level: Level,
+        ) -> Result<Vec<Member>, String>;
+        /// Records the use of an authentic token in the log. Fails if the log does not allow it.
+        fn redeem(&self, token: u64, name: &str, joiner: u64) -> Result<(), EnrollError>;
+        /// Returns whether mounts that enrolled with `token` may connect, according to the local
+        /// tree.
+        fn admits_mounts(&self, token: u64) -> bool;
+        /// Classifies a token that [`PeerHandler::admits_mounts`] has denied: `Forgotten` if it is
+        /// revoked, `Cluster` if a quorum does not know it, and `Other` if this replica may be
+        /// behind.
+        fn classify_denied_token(&self, _token: u64) -> Reason {
+            Reason::Other
+        }
+        /// Returns whether the mounts of an admitted token may read everything.
+        fn reads_whole_tree(&self, _token: u64) -> bool {
+            true
+        }
+        /// Serves an observer, or keeps `frames` for another thread to do so. `key` is the key
+        /// number of its certificate.
+        fn observe(self: Arc<Self>, mount: &Subject, key: u64, frames: Frames) -> io::Result<()>;
+        /// Durably records the incarnation and boot id of member `id`. Called before any of its
+        /// messages are delivered. An error closes the connection.
+        fn meet(&self, id: ReplicaId, incarnation: Incarnation, start: u64) -> Result<(), String>;
+        /// Returns the latest boot id seen from member `id`, or 0 if there is none.
+        fn remembered(&self, id: ReplicaId) -> u64;
+        /// Returns whether this data directory has recorded the boot id `start`.
+        fn has_lived_through(&self, start: u64) -> bool;
+        /// Reports that a peer has shown this data directory to be an old copy.
+        fn is_copy(&self, reason: &str);
+        /// Reports that a member has rejected this replica's handshake.
+        fn turned_away(&self, by: ReplicaId, rejection: &TurnedAway);
+    }
+);
+
+internal!(
+    /// The connections of one replica. Cheap to clone.
+    #[derive(Clone)]
+    pub struct Peers {
+        shared: Arc<Shared>,
+        bulk: Bulk,
+    }
+);
 
 /// The state that the transport's threads share.
 struct Shared {
@@ -185,6 +200,10 @@ impl Shared {
 
     fn member(&self, id: ReplicaId) -> Option<Member> {
         self.members.read().iter().find(|member| member.id == id).cloned()
+    }
+
+    fn release_refusal(&self, peer: ReplicaId) -> Option<TooOld> {
+        self.links.lock().get(&peer)?.release_refusal()
     }
 
     fn record_message(&self, id: ReplicaId) {
@@ -374,12 +393,6 @@ impl Peers {
         accept::log_closed(&self.shared, address, cause);
     }
 
-    /// Forwards to [`Bulk::keyring`], for programs written against an earlier release.
-    #[doc(hidden)]
-    pub fn keyring(&self) -> Keyring {
-        self.bulk.keyring()
-    }
-
     /// Returns the time since the last message from `peer`, or `None` if it has sent none.
     pub fn heard(&self, peer: ReplicaId) -> Option<Duration> {
         self.shared.last_message.lock().get(&peer).map(Instant::elapsed)
@@ -398,6 +411,11 @@ impl Peers {
     /// Returns why the last dial of `peer` has failed, if a certificate was the cause.
     pub(crate) fn key_refusal(&self, peer: ReplicaId) -> Option<AuthenticationError> {
         self.shared.links.lock().get(&peer)?.key_refusal()
+    }
+
+    /// Returns why the last dial of `peer` has failed, if its release was the cause.
+    pub(crate) fn release_refusal(&self, peer: ReplicaId) -> Option<TooOld> {
+        self.shared.release_refusal(peer)
     }
 
     /// Returns the members under whose id a second process has tried to connect, with its address.
@@ -430,6 +448,7 @@ impl Peers {
     }
 
     /// Closes every connection and joins the threads.
+    #[cfg(feature = "testing")]
     pub fn stop(&self) {
         self.stop_threads();
     }
@@ -452,6 +471,17 @@ impl Peers {
     }
 }
 
+/// Calls `service` on a bulk connection, for the handshake, on which `rpc` itself builds.
+fn open_call_with_timeout(
+    frames: Frames,
+    service: &str,
+    timeout: Duration,
+) -> io::Result<impl io::Read + io::Write + use<>> {
+    let mut call = rpc::bulk::open_call(frames, service)?;
+    call.set_timeout(Some(timeout))?;
+    Ok(call)
+}
+
 fn eventfd_error(error: std::io::Error) -> Error {
     Error::Other(format!("cannot create an eventfd for the replica's connections: {error}"))
 }
@@ -460,18 +490,20 @@ fn replica_subject(name: &str, incarnation: Incarnation, cluster: Option<u128>) 
     Subject { role: Role::Replica, name: name.into(), incarnation, cluster }
 }
 
-/// Asks the cluster at `address` to add this replica, which supports feature level `level`. If it
-/// is a member already, its address is changed to `own_address`.
-///
-/// Returns the handshake reply and the new membership.
-pub fn ask_to_join(
-    address: &str,
-    name: &str,
-    incarnation: Incarnation,
-    keyring: Keyring,
-    own_address: &str,
-    level: Level,
-) -> Result<(Welcome, Vec<Member>), Error> {
-    let subject = replica_subject(name, incarnation, None);
-    join::join(address, &Credentials::new(keyring, subject)?, own_address, level)
-}
+internal!(
+    /// Asks the cluster at `address` to add this replica, which supports feature level `level`. If
+    /// it is a member already, its address is changed to `own_address`.
+    ///
+    /// Returns the handshake reply and the new membership.
+    pub fn ask_to_join(
+        address: &str,
+        name: &str,
+        incarnation: Incarnation,
+        keyring: Keyring,
+        own_address: &str,
+        level: Level,
+    ) -> Result<(Welcome, Vec<Member>), Error> {
+        let subject = replica_subject(name, incarnation, None);
+        join::join(address, &Credentials::new(keyring, subject)?, own_address, level)
+    }
+);

@@ -6,7 +6,7 @@
 
 use super::Shared;
 use super::peer_connection::PeerConnection;
-use crate::replica::{Doze, PeerMessage};
+use crate::replica::PeerMessage;
 use crate::tree::ReplicaId;
 use crate::util::waker::Waker;
 use parking_lot::Mutex;
@@ -54,12 +54,6 @@ pub struct Connections(Arc<Vec<Arc<LentConnection>>>);
 /// The reader of all lent connections. Dropping it returns them to their own threads.
 pub struct PeerReader {
     shared: Arc<Shared>,
-}
-
-impl Connections {
-    /// Does nothing. Kept so that existing programs compile.
-    #[doc(hidden)]
-    pub fn doze(&self, _at: Option<(ReplicaId, Doze)>) {}
 }
 
 impl SharedReceiver {

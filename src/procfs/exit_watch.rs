@@ -2,7 +2,7 @@
 
 use super::pidfd::has_exited;
 use super::processes;
-use crate::util::threads::{Spawner, ThreadGroup};
+use crate::util::threads::Spawner;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData};
@@ -23,8 +23,6 @@ const STOP: u64 = u64::MAX;
 /// Watches processes for exit, each under a key that the caller chooses (below `u64::MAX`).
 pub struct ProcessWatch {
     shared: Arc<Shared>,
-    /// `None` if a mount owns the thread.
-    _threads: Option<ThreadGroup>,
 }
 
 struct Shared {
@@ -44,14 +42,7 @@ struct Watch {
 }
 
 impl ProcessWatch {
-    /// Starts the thread. Fails if no descriptor or thread is available.
-    pub fn start() -> io::Result<ProcessWatch> {
-        let threads = ThreadGroup::default();
-        let ProcessWatch { shared, .. } = ProcessWatch::start_in(&threads)?;
-        Ok(ProcessWatch { shared, _threads: Some(threads) })
-    }
-
-    /// Like [`ProcessWatch::start`], but the thread runs until `threads` stops.
+    /// Starts a thread that runs until `threads` stops.
     pub(crate) fn start_in(threads: &Spawner) -> io::Result<ProcessWatch> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let stop = eventfd(0, EventfdFlags::CLOEXEC)?;
@@ -67,7 +58,7 @@ impl ProcessWatch {
             let shared = shared.clone();
             move || shared.run()
         })?;
-        Ok(ProcessWatch { shared, _threads: None })
+        Ok(ProcessWatch { shared })
     }
 
     /// Calls `on_exit` when `process` exits, replacing any earlier watch under `key`. Fails with
@@ -149,7 +140,8 @@ mod tests {
 
     #[test]
     fn exit_is_reported_once_and_only_for_watched_processes() {
-        let watch = ProcessWatch::start().unwrap();
+        let threads = crate::util::threads::ThreadGroup::default();
+        let watch = ProcessWatch::start_in(&threads).unwrap();
         let (sender, receiver) = unbounded();
         let [kept, canceled, replaced] = [sleeper(), sleeper(), sleeper()];
         for (key, child) in [(1, &replaced), (2, &canceled), (1, &kept)] {

@@ -14,21 +14,12 @@ use std::collections::BTreeSet;
 type Hook<'a> = &'a dyn Fn(&Tree, &Proposal);
 
 impl Replica {
-    /// Applies committed entries to `tree` and returns the resulting changes.
+    /// Applies committed entries to `tree` and returns the resulting changes. Calls `hook` before
+    /// each proposal of a client.
     ///
     /// Replies to local proposals come from a later [`Replica::ready`], once the change is visible
     /// on other mounts. An entry that cannot be decoded stops the replica at the next `ready`.
-    pub fn apply(&mut self, tree: &mut Tree, committed: Vec<Entry>) -> Batch {
-        self.apply_with(tree, committed, &|_, _| {})
-    }
-
-    /// Like [`Replica::apply`], and calls `hook` before each proposal of a client.
-    pub(crate) fn apply_with(
-        &mut self,
-        tree: &mut Tree,
-        committed: Vec<Entry>,
-        hook: Hook<'_>,
-    ) -> Batch {
+    pub fn apply(&mut self, tree: &mut Tree, committed: Vec<Entry>, hook: Hook<'_>) -> Batch {
         if !self.is_tree_loaded {
             self.restored(tree);
         }

@@ -31,11 +31,6 @@ impl Context {
         peers
     }
 
-    /// Returns whether this replica is the leader of `term`.
-    pub(crate) fn leads_in(&self, term: u64) -> bool {
-        term == self.raw.raft.term && self.raw.raft.state == StateRole::Leader
-    }
-
     /// Returns whether there has been no leader for at least `op_timeout`.
     pub(crate) fn is_leader_overdue(&self) -> bool {
         self.leadership.missing_for(self.now.monotonic, self.config.op_timeout)

@@ -1,7 +1,6 @@
 //! The outputs of a replica: work for the driver, replies and fatal errors.
 
 use super::{PeerMessage, SnapshotMark};
-use crate::session::signals::InterestReply;
 use crate::session::{Answer, ClientId};
 use crate::tree::Zxid;
 use crate::tree::{Member, ReplicaId, SessionId};
@@ -118,12 +117,10 @@ pub enum Notice {
     /// The observer's interest set is registered as of this log index. `None` means that it must
     /// send the whole set again.
     Interest { id: u64, as_of: Option<Zxid> },
+    /// The observer keeps delaying writers by this many nanoseconds.
+    Delays(u64),
+    /// The observer should move to this replica.
+    MoveTo(ReplicaId),
     /// Entries that the observer is waiting for are available.
     News,
-}
-
-impl Notice {
-    pub(crate) fn of_interest(reply: InterestReply) -> Notice {
-        reply.encode(|id, as_of| Notice::Interest { id, as_of })
-    }
 }

@@ -1,6 +1,6 @@
 //! The inputs of a replica: its configuration, its recovered state and events.
 
-use super::{PeerMessage, Runs};
+use super::PeerMessage;
 use crate::session::ClientId;
 use crate::session::interest::Mark;
 use crate::tree::{
@@ -39,8 +39,6 @@ pub struct ReplicaConfig {
     pub op_timeout: u64,
     /// How long a reply waits for a mount to invalidate its cache.
     pub visibility_timeout: u64,
-    /// Ignored.
-    pub runs: Runs,
     pub log: LogBounds,
     /// The only source of randomness. Must differ between replicas and between restarts.
     pub seed: u64,
@@ -132,6 +130,21 @@ pub enum Input {
     EndSession { client: ClientId, id: u64 },
     /// Replies to `id` once all entries committed before now are applied on this replica.
     Barrier { id: u64 },
+    /// A barrier whose success gives the client's mount a read lease, if
+    /// `Replica::grants_read_lease` holds right after this step.
+    ReadLease { client: ClientId, id: u64 },
+    /// The predecessor has crashed, so the read leases that it may have granted must be honored.
+    /// Must be the first input.
+    InheritReadLeases,
+    /// Sets whether the client's session lasts beyond its lease, for as long as the cluster keeps
+    /// it.
+    OutlastLease { client: ClientId, outlasts: bool },
+    /// Makes the client's next keep-alive due at the next tick.
+    HastenKeepAlive { client: ClientId },
+    /// Fails all changes and barriers that are waiting.
+    FailPending,
+    /// A part of a large message, or of a snapshot, has arrived.
+    Downloading,
     /// All persist jobs up to `number` are durable.
     Persisted { number: u64 },
     /// All changes up to `zxid` are visible on the client's mount.
@@ -151,7 +164,7 @@ pub enum Input {
     /// With `as_of`, `marks` is its whole interest set at that index. With `None`, `marks` is added
     /// to the set. The reply is [`super::clients::observers::Notice::Interest`] with the same `id`.
     Interest { client: ClientId, id: u64, as_of: Option<Zxid>, marks: Vec<Mark> },
-    /// An observer's proposals, already authorized by [`super::clients::observers::may_propose`].
+    /// An observer's proposals, already authorized by `clients::observers::may_propose`.
     Relay { client: ClientId, proposals: Vec<Proposal> },
     /// An observer's keep-alive. `sent` is on the observer's clock.
     RelayKeepAlive { client: ClientId, session: SessionId, sent: u64 },

@@ -55,16 +55,13 @@ pub enum PeerMessage {
     Log { process: u64, term: u64, log_term: u64, index: u64 },
     /// Reports that the leader of `term` has failed, with the position of the sender's last entry.
     LeaderLost { term: u64, log_term: u64, index: u64 },
-    /// With `term` 0, the entry at `zxid` is visible on the sender's mounts. Otherwise it is an
-    /// older version's early ack, which is ignored.
+    /// The entry at `zxid` is visible on the sender's mounts. `term` is 0.
     Pledge { term: u64, zxid: Zxid },
-    /// Sent only by older versions: an early ack that also covers further writes to `file`. It is
-    /// ignored.
+    /// Unused, like the next two. They keep their tags, which the golden frames pin.
     Stand { term: u64, zxid: Zxid, file: Ino },
-    /// Sent only by older versions: asks where a [`PeerMessage::Stand`] ends.
+    /// Unused.
     Recall { term: u64, zxid: Zxid },
-    /// Answers [`PeerMessage::Recall`]: the leader does not rely on that early ack after `end`.
-    /// `filler` is padding.
+    /// Unused.
     Discharge { term: u64, zxid: Zxid, end: Zxid, filler: Vec<u8> },
 }
 

@@ -8,9 +8,9 @@
 //! A driver (the node, or the simulator) owns the tree and performs all I/O in this loop:
 //!
 //! ```text
-//! replica.step(now, input)                             for every queued input
-//! while let Some(effects) = replica.ready(now, gate)   execute the effects in field order
-//!     batch = replica.apply(&mut tree, effects.committed)
+//! replica.step(now, input)                       for every queued input
+//! while let Some(effects) = replica.ready(now)   execute the effects in field order
+//!     batch = replica.apply(&mut tree, effects.committed, hook)
 //! ```
 //!
 //! # Structure
@@ -54,7 +54,6 @@ mod message;
 mod outbox;
 mod read_leases;
 mod ready;
-mod retired;
 mod rng;
 mod session_table;
 mod skip;
@@ -65,19 +64,18 @@ mod step;
 mod tests;
 mod tick;
 
-#[doc(hidden)]
-pub use crate::compat::replica::*;
-
 pub use crate::session::interest::Mark;
+pub(crate) use crate::session::signals::InterestReply;
 pub use crate::session::{Answer, ClientId, Failure};
 pub use crate::tree::{Applied, Batch};
+#[cfg(feature = "testing")]
+pub use effects::Notice;
 pub use effects::{Effects, Fatal, MembersAnswer, Persist, SessionEvent};
 pub(crate) use health::Health;
 pub use inbound::incarnation::{IncarnationCheck, merge_incarnations};
 pub use input::{Input, LogBounds, LogReader, Moment, Recovered, ReplicaConfig, SnapshotMark};
 pub(crate) use membership::plan::is_permanent_refusal;
 pub use message::PeerMessage;
-pub use retired::{Doze, ReadGate, Runs, WAKING_BYTES};
 pub use status::ReplicaStatus;
 
 use crate::error::Error;
@@ -260,16 +258,6 @@ impl Replica {
         is_kept: bool,
     ) -> Option<KeptSession> {
         self.clients.set_kept(client, is_kept)
-    }
-
-    /// See [`Client::set_outlasts_lease`].
-    pub(crate) fn set_outlasts_lease(&mut self, client: ClientId, outlasts: bool) {
-        self.clients.set_outlasts_lease(client, outlasts);
-    }
-
-    /// Makes the client's next keep-alive due at the next tick.
-    pub(crate) fn hasten_keep_alive(&mut self, client: ClientId) {
-        self.clients.hasten_keep_alive(client);
     }
 
     pub(crate) fn is_session_kept(&self, client: ClientId) -> bool {

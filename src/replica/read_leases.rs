@@ -1,5 +1,4 @@
-//! The calls by which a driver takes and ends read leases. [`super::Input`] is released, and cannot
-//! gain them as variants.
+//! What a driver needs to know about the read leases that this replica has granted.
 
 use super::log::persistence::encode_message;
 use super::{ClientId, Moment, PeerMessage, Replica};
@@ -8,18 +7,9 @@ use crate::tree::ReplicaId;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 impl Replica {
-    /// Starts the barrier `id`. Returns whether its success gives the client's mount a read lease.
-    pub(crate) fn request_read_lease(&mut self, now: Moment, client: ClientId, id: u64) -> bool {
-        self.advance_clock(now);
-
-        let is_granted = self.coherence.grant_lease(client, self.ctx.now.monotonic);
-        self.on_barrier(id, is_granted);
-        is_granted
-    }
-
-    /// Honors the leases that a crashed predecessor may have granted. Call it before any step.
-    pub(crate) fn inherit_read_leases(&mut self, now: Moment) {
-        self.coherence.inherit_leases(now.monotonic);
+    /// Returns whether [`super::Input::ReadLease`] gives this client a lease.
+    pub(crate) fn grants_read_lease(&self, client: ClientId) -> bool {
+        self.coherence.may_lease(client)
     }
 
     pub(crate) fn has_observer_leases(&self, now: Moment) -> bool {

@@ -15,13 +15,12 @@
 //!
 //! The leader sends its appends in step 1, so it writes in parallel with the followers.
 
-use super::coherence::old_followers;
 use super::consensus::propose::{self, Admission, EntryBatch};
 use super::consensus::read_index::{ContextSerials, ReadRequest};
 use super::consensus::{append_fix, probing};
 use super::log::apply_cursor::{APPLY_BYTES, ApplyCursor};
 use super::log::persistence::{self, PersistRequest};
-use super::{Effects, Failure, Moment, PeerMessage, ReadGate, Replica, SnapshotMark, start};
+use super::{Effects, Failure, Moment, PeerMessage, Replica, SnapshotMark, start};
 use crate::tree::{ReplicaId, SessionId};
 use raft::eraftpb::{Message, MessageType};
 use raft::{Ready, StateRole};
@@ -35,7 +34,7 @@ const REPORT_JOBS: usize = start::APPENDS_IN_FLIGHT / 4;
 impl Replica {
     /// Returns the next work for the driver, or `None` if there is none until the next input or
     /// [`Replica::wakes_at`].
-    pub fn ready(&mut self, now: Moment, _: &dyn ReadGate) -> Option<Effects> {
+    pub fn ready(&mut self, now: Moment) -> Option<Effects> {
         self.advance_clock(now);
         if self.stopped {
             return None;
@@ -144,11 +143,7 @@ impl Replica {
     }
 
     /// Appends a batch to the leader's log.
-    fn append(&mut self, mut batch: EntryBatch) {
-        if self.levels.has_other_versions() {
-            old_followers::prevent_early_ack(&self.ctx, &self.sessions, &mut batch.entries);
-        }
-
+    fn append(&mut self, batch: EntryBatch) {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.ctx.config.id.0;

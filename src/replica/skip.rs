@@ -11,7 +11,7 @@
 
 use super::inbound::validate;
 use super::{Moment, Replica, SnapshotMark};
-use crate::tree::{Op, Proposal, Tree, Zxid, entry};
+use crate::tree::{Command, Proposal, Tree, Zxid, entry};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{INVALID_ID, StateRole};
 
@@ -31,7 +31,7 @@ pub(super) enum Skip {
 
 /// Returns the index at which the log continues, if the proposal at `index` is a skip.
 pub(super) fn target(index: Zxid, proposal: &Proposal) -> Option<Zxid> {
-    let Op::SkipZxids(payload) = proposal.command.op() else { return None };
+    let Command::SkipZxids(payload) = &proposal.command else { return None };
     let to = payload.decode().ok()?.to;
     (to > index).then(|| to.max(index + SKIP_MIN))
 }
@@ -40,7 +40,7 @@ impl Replica {
     /// Makes the skip due that `entry` asks for. Returns `false` if it is an entry to apply.
     pub(super) fn begin_skip(&mut self, tree: &Tree, entry: &Entry, proposal: &Proposal) -> bool {
         let Some(index) = target(entry.index, proposal) else { return false };
-        if proposal.command.op().level() > tree.level() {
+        if proposal.command.level() > tree.level() {
             return false;
         }
 

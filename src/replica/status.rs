@@ -1,7 +1,6 @@
 //! A replica's status, for operators.
 
 use super::{Health, Replica};
-use crate::session::ClientId;
 use crate::tree::{ReplicaId, SessionId};
 use raft::StateRole;
 
@@ -29,14 +28,14 @@ pub struct ReplicaStatus {
     pub log_last: u64,
     /// The index of the latest snapshot.
     pub snapshot: u64,
+    #[cfg(feature = "testing")]
     pub session: Option<SessionId>,
     /// The number of local proposals that await a reply.
     pub waiting: usize,
     /// On the leader: each peer's matched log index.
     pub matched: Vec<(ReplicaId, u64)>,
-    /// When the last message from each peer arrived.
-    pub heard: Vec<(ReplicaId, u64)>,
     /// The in-sync peers, whose mounts replies wait for.
+    #[cfg(any(feature = "sim", feature = "testing"))]
     pub attentive: Vec<ReplicaId>,
     /// The offset of each recently reported clock from the median, in nanoseconds.
     pub clocks: Vec<(ReplicaId, i64)>,
@@ -65,11 +64,6 @@ impl Replica {
     /// Returns the health as of the last tick.
     pub(crate) fn health(&self) -> Health {
         self.monitor.health()
-    }
-
-    /// Records that a part of a large message, or of a snapshot, has arrived.
-    pub(crate) fn note_download(&mut self) {
-        self.monitor.record_download(self.ctx.now.monotonic);
     }
 
     /// Returns whether this replica has a leader, and is downloading what that has committed.
@@ -112,10 +106,11 @@ impl Replica {
             log_first: cache.first(),
             log_last: raft.raft_log.last_index(),
             snapshot: cache.snapshot_index(),
-            session: self.session(ClientId::OWN),
+            #[cfg(feature = "testing")]
+            session: self.session(crate::session::ClientId::OWN),
             waiting: self.clients.pending_count(),
             matched,
-            heard: self.inbound.last_seen(),
+            #[cfg(any(feature = "sim", feature = "testing"))]
             attentive: self.coherence.in_sync_peers(),
             clocks: self.proposer.clock_offsets(&self.ctx),
             dispute: self.divergence.dispute().map(str::to_owned),

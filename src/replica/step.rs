@@ -1,7 +1,6 @@
 //! Dispatches inputs and peer messages.
 
 use super::clients::observers::InterestUpdate;
-use super::coherence::old_followers;
 use super::consensus::patience::Patience;
 use super::consensus::read_index::ReadRequest;
 use super::consensus::{late_votes, probing};
@@ -26,7 +25,12 @@ impl Replica {
         if self.stopped {
             return;
         }
-        let now = self.ctx.now.monotonic;
+
+        self.dispatch(input, self.ctx.now.monotonic);
+        self.observe_leader();
+    }
+
+    fn dispatch(&mut self, input: Input, now: u64) {
         match input {
             Input::Tick => self.tick(),
             Input::Received { from, message } => self.receive(from, message),
@@ -39,6 +43,14 @@ impl Replica {
                 self.clients.end_session(&self.ctx, &mut self.outbox, client, id)
             }
             Input::Barrier { id } => self.on_barrier(id, false),
+            Input::ReadLease { client, id } => self.on_read_lease(client, id),
+            Input::InheritReadLeases => self.coherence.inherit_leases(now),
+            Input::OutlastLease { client, outlasts } => {
+                self.clients.set_outlasts_lease(client, outlasts)
+            }
+            Input::HastenKeepAlive { client } => self.clients.hasten_keep_alive(client),
+            Input::FailPending => self.expire(true),
+            Input::Downloading => self.monitor.record_download(now),
             Input::Persisted { number } => self.persisted(number),
             Input::Visible { client, zxid } => self.coherence.record_local(client, zxid, now),
             Input::Watches { client, watches } => self.coherence.set_mount(client, watches),
@@ -81,13 +93,19 @@ impl Replica {
             Input::RemoveMember { id, member } => {
                 self.members.request(Requester::Local { id }, MemberRequest::Leave { member }, now)
             }
-            Input::Resign => {
-                self.coherence.stop_leasing();
-                self.members.begin_resigning(&self.ctx);
-                self.resign();
-            }
+            Input::Resign => self.on_resign(),
         }
-        self.observe_leader();
+    }
+
+    fn on_read_lease(&mut self, client: ClientId, id: u64) {
+        let is_granted = self.coherence.grant_lease(client, self.ctx.now.monotonic);
+        self.on_barrier(id, is_granted);
+    }
+
+    fn on_resign(&mut self) {
+        self.coherence.stop_leasing();
+        self.members.begin_resigning(&self.ctx);
+        self.resign();
     }
 
     fn receive(&mut self, from: ReplicaId, message: PeerMessage) {
@@ -110,13 +128,10 @@ impl Replica {
             PeerMessage::Pledge { term, zxid } if Pledged::decode(term) == Pledged::Visible => {
                 self.coherence.record_peer_entry(from, zxid)
             }
-            // The early acks of older releases.
-            PeerMessage::Pledge { .. } | PeerMessage::Stand { .. } => {}
-            PeerMessage::Recall { term, zxid } => {
-                old_followers::release_open_early_ack(&self.ctx, &mut self.outbox, from, term, zxid)
-            }
-            // Addressed to an earlier process of this replica, which ran an older version.
-            PeerMessage::Discharge { .. } => {}
+            PeerMessage::Pledge { .. }
+            | PeerMessage::Stand { .. }
+            | PeerMessage::Recall { .. }
+            | PeerMessage::Discharge { .. } => {}
             PeerMessage::Digest { zxid, digest } => {
                 self.divergence.on_digest(&self.ctx, &mut self.outbox, from, zxid, digest);
                 self.check_divergence();
@@ -378,7 +393,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_barrier(&mut self, id: u64, is_lease: bool) {
+    fn on_barrier(&mut self, id: u64, is_lease: bool) {
         if self.clients.fails_fast(&self.ctx) {
             self.outbox.answer(id, Err(Failure::NoQuorum));
         } else {

@@ -1,6 +1,6 @@
 //! Pins what admission and the tree decide for every command, well-formed or not.
 //!
-//! Release 22364b9 wrote the golden file. Any difference would make replicas diverge from it.
+//! The golden file has the decisions of release 22364b9, which stored logs rely on.
 
 use super::clients::observers::{Observer, may_propose};
 use super::inbound::authorize::{ProposalContext, ProposalVerdict, authorize_proposal};
@@ -239,6 +239,13 @@ fn envelopes(tree: &Tree) -> Vec<Command> {
     commands
 }
 
+/// Returns the inode, name and value of the `SetXattr` as which a command is encoded.
+fn as_set_xattr(command: &Command) -> (Ino, Box<[u8]>, Box<[u8]>) {
+    let decoded = bincode::decode_from_slice(&encode(command), bincode::config::standard());
+    let (_number, ino, name, value): (u32, _, _, _) = decoded.unwrap().0;
+    (ino, name, value)
+}
+
 struct Sample {
     label: String,
     command: Command,
@@ -248,7 +255,8 @@ struct Sample {
 /// author.
 fn samples() -> Vec<Sample> {
     let mut samples = Vec::new();
-    let mut add = |label, command| samples.push(Sample { label, command });
+    let mut add =
+        |label, command: Command| samples.push(Sample { label, command: command.open_envelope() });
     let authored = |command: &Command| set_xattr(Ino(0), b"by", &encode((AUTHOR, command)));
 
     for command in TARGETS.into_iter().flat_map(file_commands).chain(other_commands()) {
@@ -259,7 +267,7 @@ fn samples() -> Vec<Sample> {
     }
 
     for command in envelopes(&prepared_tree(3, Guard::None)) {
-        let Command::SetXattr { ino, name, value, .. } = command.clone() else { unreachable!() };
+        let (ino, name, value) = as_set_xattr(&command);
         let label = name.escape_ascii().to_string();
         // The first integer takes three bytes instead of one.
         let wide = [&[251, value[0], 0], &value[1..]].concat();
@@ -281,7 +289,7 @@ fn observe(tree: &Tree, session: SessionId, command: &Command, hash: &mut Xxh3) 
     let proposal = Proposal { session, sequence: 99, acknowledged: 0, command: command.clone() };
     let entry = entry::encode(99, &proposal);
     assert_eq!(entry::decode(&entry, Level::MAX), Ok((99, proposal.clone())));
-    hash.update(&encode((&entry, entry::writer_and_file(&entry, 3), proposal.origin())));
+    hash.update(&encode((&entry, proposal.origin())));
 
     let observer = Observer { host: bytes("a"), client: bytes("mount-1") };
     let context = ProposalContext {

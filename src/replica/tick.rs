@@ -68,7 +68,7 @@ impl Replica {
             return;
         }
 
-        let may_open = !self.levels.awaits_first_raise(&self.ctx);
+        let may_open = self.levels.allows_sessions(&self.ctx);
         let sessions = self.clients.tick(&self.ctx, &mut self.outbox, may_open);
         if !sessions.is_empty() {
             self.send_keep_alive(sessions, self.ctx.now.monotonic);
@@ -142,7 +142,7 @@ impl Replica {
     }
 
     /// Fails the requests that have timed out, or all changes and barriers.
-    pub(crate) fn expire(&mut self, fail_all: bool) {
+    pub(super) fn expire(&mut self, fail_all: bool) {
         let (now, limit) = (self.ctx.now.monotonic, self.ctx.config.op_timeout);
         let barriers = self.reads.expire(now, if fail_all { 0 } else { limit });
         let is_behind = self.is_catching_up();

@@ -5,15 +5,15 @@
 
 use crate::cluster::health::DiskSpace;
 use crate::cluster::health::unsaved_files::OpenDraft;
-use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Margin, Problem, Verdict};
 use crate::cluster::{MemberStatus, Status};
 use crate::limits;
+use crate::report::problems::{self, Kind, Margin, Problem, Verdict};
 use crate::tree::{
     Capacity, FIRST_LEVEL, LockMode, LockView, Name, SessionId, SessionView, Stamp, Usage,
 };
+use crate::util::escape;
 use crate::util::units::age;
-use crate::util::{escape, size};
+use bytesize::ByteSize;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -30,15 +30,10 @@ pub struct Lock {
 const RAFT_DETAILS: [&str; 8] =
     ["id", "term", "session", "applied", "commit", "log first", "snapshot", "digest"];
 
-/// Renders the status as `name: value` lines, followed by warnings and the table of members.
-pub fn status(status: &Status) -> String {
-    full_status(&status.clone().into())
-}
-
 /// Renders `.keepfs/status`. Scripts search it, so no line repeats a field or a member's row.
-pub(crate) fn full_status(full: &FullStatus) -> String {
-    let problems = problems::find(full);
-    let mut fields = fields(full);
+pub(crate) fn status(status: &Status) -> String {
+    let problems = problems::find(status);
+    let mut fields = fields(status);
     fields.push(("verdict", Verdict::of(&problems).word().into()));
 
     let mut text = pairs(&fields);
@@ -58,11 +53,11 @@ pub(crate) fn full_status(full: &FullStatus) -> String {
         let _ = writeln!(text, "{line} ({})", severity.word());
     }
 
-    text + "\n" + &members(&full.status.members)
+    text + "\n" + &members(&status.members)
 }
 
 /// Renders the start of `keepfs status`: one line with the verdict, and then the problems.
-pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
+pub(crate) fn verdict(status: &Status, problems: &[Problem]) -> String {
     let causes = problems::related_to(problems);
     let below = |cause| (0..problems.len()).filter(|it| causes[*it] == cause).collect::<Vec<_>>();
     let item = |index: usize, indent: &str| {
@@ -70,7 +65,7 @@ pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
         format!("{indent}* {message}\n{indent}  -> {remedy}\n")
     };
 
-    let mut text = headline(full, problems) + "\n";
+    let mut text = headline(status, problems) + "\n";
     for index in below(None) {
         text += &item(index, "  ");
         text.extend(below(Some(index)).into_iter().map(|related| item(related, "    ")));
@@ -79,7 +74,7 @@ pub(crate) fn verdict(full: &FullStatus, problems: &[Problem]) -> String {
 }
 
 /// Renders the verdict, the number of problems and the margin. The console prints this line too.
-pub(crate) fn headline(full: &FullStatus, problems: &[Problem]) -> String {
+pub(crate) fn headline(status: &Status, problems: &[Problem]) -> String {
     let related = problems::related_to(problems).into_iter().flatten().count();
     let others = if related > 0 { format!(", and {related} related") } else { String::new() };
 
@@ -88,34 +83,34 @@ pub(crate) fn headline(full: &FullStatus, problems: &[Problem]) -> String {
         1 => format!("1 problem{others}; "),
         count => format!("{count} problems{others}; "),
     };
-    format!("{}: {count}{}", Verdict::of(problems).word(), margin(full))
+    format!("{}: {count}{}", Verdict::of(problems).word(), margin(status))
 }
 
 /// Says how far the cluster is from losing its quorum.
-fn margin(full: &FullStatus) -> String {
-    match Margin::of(full) {
+fn margin(status: &Status) -> String {
+    match Margin::of(status) {
         Some(Margin { voters, working, spare: 0 }) => {
             format!("{working} of {voters} replicas up, and the next failure stops writes")
         }
         Some(Margin { voters, working, spare }) => {
             format!("{working} of {voters} replicas up, and {spare} may fail")
         }
-        None if !full.status.quorum => "this host cannot write".into(),
+        None if !status.quorum => "this host cannot write".into(),
         None => "this observer reaches a quorum; only a replica's status covers the whole cluster"
             .into(),
     }
 }
 
 /// Renders the rest of `keepfs status`.
-pub(crate) fn details(full: &FullStatus, is_verbose: bool) -> String {
-    let mut fields = fields(full);
+pub(crate) fn details(status: &Status, is_verbose: bool) -> String {
+    let mut fields = fields(status);
     fields.retain(|(name, _)| is_verbose || !RAFT_DETAILS.contains(name));
 
-    pairs(&fields) + "\n" + &members(&full.status.members)
+    pairs(&fields) + "\n" + &members(&status.members)
 }
 
-fn fields(full: &FullStatus) -> Vec<(&'static str, String)> {
-    let FullStatus { status, history, host, tree, health } = full;
+fn fields(status: &Status) -> Vec<(&'static str, String)> {
+    let Status { history, host, tree, health, .. } = status;
     let leader = match &status.leader {
         Some(leader) => format!("{leader} (for {})", age(status.leader_since_secs)),
         None => format!("none (for {})", age(status.leader_since_secs)),
@@ -162,8 +157,7 @@ fn open_draft(OpenDraft { path, pid, command, open_secs }: &OpenDraft) -> String
 
 /// Returns the free space of each replica, or `None` if none is known.
 fn free_space(disks: &[DiskSpace]) -> Option<String> {
-    let each =
-        disks.iter().map(|disk| format!("{} on {}", size::bytes(disk.free_bytes), disk.member));
+    let each = disks.iter().map(|disk| format!("{} on {}", ByteSize(disk.free_bytes), disk.member));
     (!disks.is_empty()).then(|| escape::line(Vec::from_iter(each).join(", ")))
 }
 

@@ -49,6 +49,7 @@ impl Interest {
         (0..=Mark::MAX).filter(|mark| self.has(*mark)).collect()
     }
 
+    #[cfg(test)]
     pub fn count(&self) -> usize {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }

@@ -39,9 +39,6 @@ pub(crate) use path_effect::PathEffect;
 pub(crate) use transition::{LeaseChange, Transition, has_ended};
 pub(crate) use unanswered_names::UnansweredNames;
 
-#[doc(hidden)]
-pub use crate::compat::session::*;
-
 pub use client::{Client, ClientId, PendingResult};
 pub use interest::Interest;
 pub use lease::LeaseAction;
@@ -69,6 +66,7 @@ pub(crate) const READ_LEASE: u64 = 400_000_000;
 
 /// The reason why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Failure {
     /// The tree rejected the command.
     Refused(Refusal),

@@ -100,6 +100,8 @@ impl SendAttempt {
 impl Proposals {
     /// Queues a change in `session`.
     pub(super) fn submit(&mut self, id: u64, session: SessionId, command: Command, now: u64) {
+        // The level in a log entry's header must be that of the command which is decoded from it.
+        let command = command.open_envelope();
         self.queue.push_back(Queued { id, since: now, session, command });
     }
 

@@ -1,13 +1,14 @@
 //! The signals that travel in fields which were meant for something else.
 //!
-//! The messages between hosts are released, and can gain no variant or field. Each later signal
-//! therefore uses a value that older releases ignore. Only this module knows those values, and
-//! `tests/golden/signals.txt` pins them. Numbers in a context have 8 bytes, little-endian.
+//! These stay for as long as 0.1.9 is a peer, because it sends and expects them. Add none: a new
+//! signal gets a variant of its own in the messages, at a new feature level.
+//!
+//! Only this module knows the values, and `tests/golden/signals.txt` pins them. Numbers in a
+//! context have 8 bytes, little-endian.
 //!
 //! | Signal | Field | Value |
 //! |---|---|---|
 //! | [`Holders`] | `commit_term` of an append or heartbeat; `context` of a vote | One bit each |
-//! | An older release's early ack, ignored | `context` of an append's response | The index |
 //! | [`RaftSignal::Offer`] | `context` of an empty append | The byte 3 |
 //! | [`RoundId`], [`LeaseMark`] | `context` of a read index request | Three numbers, one byte |
 //! | [`Position::Nowhere`] | The index of `Visible` and `Follow` | 2^64 - 1 |
@@ -50,16 +51,15 @@ impl Holders {
 /// What a Raft message says besides its meaning in Raft.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum RaftSignal {
-    /// The holders of leases that a leader knows. An older release names nobody.
+    /// The holders of leases that a leader knows.
     LeaderKnows(Holders),
-    /// The holders of leases that a voter has heard of. An older release names everybody.
+    /// The holders of leases that a voter has heard of.
     VoterKnows(Holders),
     /// The entry at the message's index is durable on the leader.
     Offer,
 }
 
 impl RaftSignal {
-    /// Older releases use the values 1 and 2, which mean nothing today.
     const OFFER: &[u8] = &[3];
 
     pub fn of(message: &Message) -> Option<RaftSignal> {
@@ -116,7 +116,7 @@ impl Position {
 /// What a `Pledge` says of its entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pledged {
-    /// Only older releases send this.
+    /// Unused, and ignored.
     EarlyAck { term: u64 },
     /// This entry is visible on the sender's mounts, although an earlier one is not.
     Visible,
@@ -297,7 +297,7 @@ mod tests {
 
     /// U4: each line has a decoded signal, and its encoding.
     #[test]
-    fn signals_keep_their_released_encodings() {
+    fn signals_keep_their_encodings() {
         let mut lines = Vec::from(raft_lines());
 
         let round = RoundId { replica: ReplicaId(1), process: 2, number: 3 };

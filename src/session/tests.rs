@@ -1,7 +1,9 @@
 //! Tests of sessions that pass to another process or replica, against a real tree.
 
 use super::*;
-use crate::tree::{Command, Create, Ino, NewNode, Proposal, ReplicaId, SessionId, Tree};
+use crate::tree::{
+    Command, Create, Ino, LEVEL, NewNode, Proposal, ReplicaId, SessionId, Tree, XattrMode, entry,
+};
 
 const SECOND: u64 = 1_000_000_000;
 const TIMEOUT: u64 = 9 * SECOND;
@@ -63,6 +65,23 @@ fn create(client: &mut Client, name: &str) -> Proposal {
     let mut sent = None;
     client.hand_over(1, 0, true, |proposal| sent = Some(proposal.clone()));
     sent.unwrap()
+}
+
+#[test]
+fn an_xattr_with_the_bytes_of_another_command_makes_a_valid_log_entry() {
+    let mut log = Tree::of_this_level();
+    let mut client = start(None, TIMEOUT, 0);
+    let session = connect(&mut client, &mut log, 0);
+
+    for (ino, name, level) in [(Ino(0), "zk", 3), (Ino(0), "other", 1), (Ino::ROOT, "zk", 1)] {
+        let name = name.as_bytes().into();
+        let command = Command::SetXattr { ino, name, value: [0].into(), how: XattrMode::Set };
+        client.submit(1, session, command, 0).unwrap();
+
+        let mut bytes = Vec::new();
+        client.hand_over(1, 0, true, |proposal| bytes = entry::encode(0, proposal));
+        assert_eq!(entry::decode(&bytes, LEVEL).unwrap().1.command.level(), level);
+    }
 }
 
 #[test]

@@ -8,10 +8,10 @@ use super::env::mounts::Mount;
 use super::env::timing::Timing;
 use super::process::{Running, Ticker};
 use super::rng::Rng;
-use crate::replica::{ClientId, LogBounds, Moment, Replica, ReplicaConfig, Runs};
+use crate::replica::{ClientId, Input, LogBounds, Moment, Replica, ReplicaConfig};
 use crate::session::KeptSession;
 use crate::tree::{
-    FIRST_LEVEL, Incarnation, Level, Member, NameKey, Program, ReplicaId, Tree, TreeLimits,
+    BASE_LEVEL, Incarnation, Level, Member, NameKey, Program, ReplicaId, Tree, TreeLimits,
 };
 use raft::eraftpb::Entry;
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ impl Host {
             id,
             name: name_of(index),
             incarnation: incarnation_of(index),
-            program: program(FIRST_LEVEL),
+            program: program(BASE_LEVEL),
             upgrade: None,
             seen_incarnations: BTreeMap::new(),
             disk: Disk::default(),
@@ -130,13 +130,14 @@ impl Host {
 
         let moment = self.read_clock(now);
         if self.has_crashed {
-            replica.inherit_read_leases(moment);
+            replica.step(moment, Input::InheritReadLeases);
         }
         if let Some(kept) = self.kept {
             replica.resume_session(moment, ClientId::OWN, kept, &tree);
         }
         // A mount does that, and the library's client does not.
-        replica.set_outlasts_lease(ClientId::OWN, self.kept.is_some() || rng.chance(500));
+        let outlasts = self.kept.is_some() || rng.chance(500);
+        replica.step(moment, Input::OutlastLease { client: ClientId::OWN, outlasts });
 
         let delay = [MILLISECOND / 10, MILLISECOND, 400 * MILLISECOND][rng.below(3)];
         self.running = Some(Running {
@@ -171,7 +172,6 @@ impl Host {
             session_timeout: self.timing.session_timeout,
             op_timeout: self.timing.op_timeout,
             visibility_timeout: self.timing.visibility_timeout,
-            runs: Runs::usual(self.timing.visibility_timeout),
             log: LOG,
             seed: rng.next(),
             with_session: true,

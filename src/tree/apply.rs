@@ -3,8 +3,8 @@
 use super::meta::session::DedupResult;
 use super::txn::Txn;
 use super::{
-    Change, Ino, Member, NameKey, Op, Outcome, Proposal, Refusal, Reply, STANDSTILL, Stamp, Tree,
-    TreeLimits, Zxid, digest,
+    Change, Command, Ino, Member, NameKey, Outcome, Proposal, Refusal, Reply, STANDSTILL, Stamp,
+    Tree, TreeLimits, Zxid, digest,
 };
 use crate::limits::FILE_BYTES_MAX;
 
@@ -44,7 +44,7 @@ impl Tree {
 
     fn execute(&mut self, proposal: &Proposal) -> Outcome {
         let mut txn = Txn::new(self, proposal.session);
-        let reply = txn.execute(&proposal.command.op());
+        let reply = txn.execute(&proposal.command);
         let Txn { changes, session, .. } = txn;
         self.finish_record(session);
         self.cache_result(proposal.session, proposal.sequence, &reply);
@@ -55,109 +55,112 @@ impl Tree {
 impl Txn<'_> {
     /// Checks the feature level, observer restrictions and fences, then runs the command. A command
     /// that consists of others calls this again for each.
-    pub fn execute(&mut self, op: &Op<'_>) -> Result<Reply, Refusal> {
-        if op.level() > self.tree.level {
+    pub fn execute(&mut self, command: &Command) -> Result<Reply, Refusal> {
+        if command.level() > self.tree.level {
             return Err(Refusal::TooNew);
         }
-        self.tree.note_command(op);
-        self.note_actor(op);
+        self.tree.note_command(command);
+        self.note_actor(command);
 
-        match self.admit(op)? {
-            Some(node) => self.edit_own_strategy(node, |txn| txn.dispatch(op)),
-            None => self.dispatch(op),
+        match self.admit(command)? {
+            Some(node) => self.edit_own_strategy(node, |txn| txn.dispatch(command)),
+            None => self.dispatch(command),
         }
     }
 
     /// Checks the rules for who may run a command. Returns the backup node whose strategy an
     /// observer edits with it, if any.
-    pub fn admit(&self, op: &Op<'_>) -> Result<Option<Ino>, Refusal> {
-        let own_node = self.check_observer(op)?;
-        self.check_backup_nodes(op)?;
-        self.check_fences(op)?;
-        self.check_following(op)?;
-        self.check_znode_rules(op)?;
+    pub fn admit(&self, command: &Command) -> Result<Option<Ino>, Refusal> {
+        let own_node = self.check_observer(command)?;
+        self.check_backup_nodes(command)?;
+        self.check_fences(command)?;
+        self.check_following(command)?;
+        self.check_znode_rules(command)?;
         Ok(own_node)
     }
 
-    fn dispatch(&mut self, op: &Op<'_>) -> Result<Reply, Refusal> {
-        match *op {
-            Op::OpenSession { host, client, replica, nonce, timeout_ms, seen } => {
+    fn dispatch(&mut self, command: &Command) -> Result<Reply, Refusal> {
+        use Command::*;
+        match *command {
+            OpenSession { ref host, ref client, replica, nonce, timeout_ms, seen } => {
                 self.open_session((host, client), replica, (nonce, seen), timeout_ms)
             }
-            Op::MoveSession { session, nonce, moves, replica } => {
+            MoveSession { session, nonce, moves, replica } => {
                 self.move_session(session, nonce, moves, replica)
             }
-            Op::CloseSession => self.close_session(),
-            Op::ExpireSessions { sessions } => self.expire_sessions(sessions),
-            Op::Create(create) => self.create(create),
-            Op::Link { ino, parent, name } => self.link(ino, parent, name),
-            Op::Unlink { parent, name } => self.unlink(parent, name),
-            Op::RemoveDirectory { parent, name } => self.remove_directory(parent, name),
-            Op::Rename { from, name, to, new_name: n, how } => self.rename(from, name, to, n, how),
-            Op::Write(write) => self.write(write),
-            Op::SetAttributes { ino, set } => self.set_attributes(ino, set),
-            Op::Allocate { ino, offset, length, how } => self.allocate(ino, offset, length, how),
-            Op::Store(stored) => self.store(stored),
-            Op::SetXattr { ino, name, value, how } => self.set_xattr(ino, name, value, how),
-            Op::RemoveXattr { ino, name } => self.remove_xattr(ino, name),
-            Op::LetGo { inodes } => self.release_orphans(inodes),
-            Op::Orphans(ref payload) => self.execute_orphan_command(payload.decode()?),
-            Op::Watermark(ref payload) => self.raise_watermark(payload.decode()?),
-            Op::Lock(lock) => self.lock(lock),
-            Op::Unlock { ino, owner, start, end } => self.unlock(ino, owner, start, end),
-            Op::LeaveQueue { ino, waiter } => self.leave_queue(ino, waiter),
-            Op::CancelWait { ino, waiter } => self.cancel_wait(ino, waiter),
-            Op::JoinQueue { directory, name, ticket, create, wait } => {
+            CloseSession => self.close_session(),
+            ExpireSessions { ref sessions } => self.expire_sessions(sessions),
+            Create(ref create) => self.create(create),
+            Link { ino, parent, ref name } => self.link(ino, parent, name),
+            Unlink { parent, ref name } => self.unlink(parent, name),
+            RemoveDirectory { parent, ref name } => self.remove_directory(parent, name),
+            Rename { from, ref name, to, new_name: ref n, how } => {
+                self.rename(from, name, to, n, how)
+            }
+            Write(ref write) => self.write(write),
+            SetAttributes { ino, ref set } => self.set_attributes(ino, set),
+            Allocate { ino, offset, length, how } => self.allocate(ino, offset, length, how),
+            Store(ref stored) => self.store(stored),
+            SetXattr { ino, ref name, ref value, how } => self.set_xattr(ino, name, value, how),
+            RemoveXattr { ino, ref name } => self.remove_xattr(ino, name),
+            LetGo { ref inodes } => self.release_orphans(inodes),
+            Orphans(ref payload) => self.execute_orphan_command(payload.decode()?),
+            Watermark(ref payload) => self.raise_watermark(payload.decode()?),
+            Lock(ref lock) => self.lock(lock),
+            Unlock { ino, owner, start, end } => self.unlock(ino, owner, start, end),
+            LeaveQueue { ino, waiter } => self.leave_queue(ino, waiter),
+            CancelWait { ino, waiter } => self.cancel_wait(ino, waiter),
+            JoinQueue { directory, ref name, ref ticket, ref create, wait } => {
                 self.join_queue(directory, name, ticket, create, wait)
             }
-            Op::DropTicket { directory, ticket } => self.drop_ticket(directory, ticket),
-            Op::RecordSnapshot { host, name, size, manifest } => {
+            DropTicket { directory, ticket } => self.drop_ticket(directory, ticket),
+            RecordSnapshot { host, ref name, size, ref manifest } => {
                 self.record_snapshot(host, name, size, manifest)
             }
-            Op::Found { cluster, members, limits, name_key } => {
+            Found { cluster, ref members, limits, name_key } => {
                 self.bootstrap_cluster(cluster, members, limits, name_key)
             }
-            Op::Work => self.continue_deferred_work(),
-            Op::IssueToken { token, terms } => self.issue_token(token, terms),
-            Op::IssueScopedToken(ref payload) => self.issue_scoped_token(payload.decode()?),
-            Op::IssueReadToken(ref payload) => self.issue_read_token(payload.decode()?),
-            Op::RedeemToken { token, name, joiner } => self.redeem_token(token, name, joiner),
-            Op::RevokeToken { token } => self.revoke_token(token),
-            Op::SetMembers { members } => self.set_members(members),
-            Op::DeclareProgram { replica, program } => self.declare_program(replica, program),
-            Op::RaiseLevel { to } => self.raise_level(to),
-            Op::Probe { .. } | Op::SkipZxids(_) => Ok(Reply::Done),
-            Op::KeepSealed { ino, old, new } => self.set_sealed(ino, old.as_deref(), new),
-            Op::AmendSnapshot { host, name, seen, manifest, shows } => {
+            Work => self.continue_deferred_work(),
+            IssueToken { token, ref terms } => self.issue_token(token, terms),
+            IssueScopedToken(ref payload) => self.issue_scoped_token(payload.decode()?),
+            IssueReadToken(ref payload) => self.issue_read_token(payload.decode()?),
+            RedeemToken { token, ref name, joiner } => self.redeem_token(token, name, joiner),
+            RevokeToken { token } => self.revoke_token(token),
+            SetMembers { ref members } => self.set_members(members),
+            DeclareProgram { replica, ref program } => self.declare_program(replica, program),
+            RaiseLevel { to } => self.raise_level(to),
+            Probe { .. } | SkipZxids(_) => Ok(Reply::Done),
+            KeepSealed { ino, ref old, ref new } => self.set_sealed(ino, old.as_deref(), new),
+            AmendSnapshot { host, ref name, seen, ref manifest, ref shows } => {
                 self.amend_snapshot((host, name), seen, manifest, shows.as_ref())
             }
-            Op::ForgetSnapshot { host, name, seen } => self.drop_manifest(host, name, seen),
-            Op::SetLimits { file_bytes: f, tree_bytes: t, inodes } => self.set_limits(f, t, inodes),
-            Op::BreakLock { ino } => self.break_lock(ino),
-            Op::EndEntry { parent, name, ino } => self.end_named(parent, name, ino),
-            Op::EndEphemeral { ino, unrenewed } => self.end_ephemeral(ino, unrenewed),
-            Op::AsOwner { users, deed } => self.execute_as_owner(users, deed),
-            Op::DropSetId { ino, bits } => self.drop_set_id(ino, bits),
-            Op::Znodes(_) | Op::Follow(_) | Op::Graft(_) => self.dispatch_in_session(op),
-            Op::Erase(_) | Op::Writer(_) | Op::Publication(_) => self.dispatch_in_session(op),
-            Op::Authored(ref payload) => self.execute_authored(payload.decode()?),
-            Op::Attributed(ref payload) => self.execute_attributed(payload.decode()?),
-            Op::Replace(ref payload) => self.execute_replace(payload.decode()?),
-            Op::ConditionalBreak(ref payload) => self.execute_conditional_break(payload.decode()?),
+            ForgetSnapshot { host, ref name, seen } => self.drop_manifest(host, name, seen),
+            SetLimits { file_bytes: f, tree_bytes: t, inodes } => self.set_limits(f, t, inodes),
+            BreakLock { ino } => self.break_lock(ino),
+            EndEntry { parent, ref name, ino } => self.end_named(parent, name, ino),
+            EndEphemeral { ino, unrenewed } => self.end_ephemeral(ino, unrenewed),
+            AsOwner { ref users, ref deed } => self.execute_as_owner(users, deed),
+            DropSetId { ino, bits } => self.drop_set_id(ino, bits),
+            Znodes(_) | Follow(_) | Graft(_) => self.dispatch_in_session(command),
+            Erase(_) | Writer(_) | Publication(_) => self.dispatch_in_session(command),
+            Authored(ref payload) => self.execute_authored(payload.decode()?),
+            Attributed(ref payload) => self.execute_attributed(payload.decode()?),
+            Replace(ref payload) => self.execute_replace(payload.decode()?),
+            ConditionalBreak(ref payload) => self.execute_conditional_break(payload.decode()?),
         }
     }
 
     /// Runs a command with a payload that needs a session. `SessionExpired` precedes `Invalid`.
-    fn dispatch_in_session(&mut self, op: &Op<'_>) -> Result<Reply, Refusal> {
+    fn dispatch_in_session(&mut self, command: &Command) -> Result<Reply, Refusal> {
         self.live_session()?;
 
-        match op {
-            Op::Znodes(payload) => self.execute_znode_command(payload.decode()?),
-            Op::Follow(payload) => self.execute_follow(payload.decode()?),
-            Op::Graft(payload) => self.execute_graft(payload.decode()?),
-            Op::Erase(payload) => self.execute_erase(payload.decode()?),
-            Op::Writer(payload) => self.execute_writer(payload.decode()?),
-            Op::Publication(payload) => self.execute_publication(payload.decode()?),
+        match command {
+            Command::Znodes(payload) => self.execute_znode_command(payload.decode()?),
+            Command::Follow(payload) => self.execute_follow(payload.decode()?),
+            Command::Graft(payload) => self.execute_graft(payload.decode()?),
+            Command::Erase(payload) => self.execute_erase(payload.decode()?),
+            Command::Writer(payload) => self.execute_writer(payload.decode()?),
+            Command::Publication(payload) => self.execute_publication(payload.decode()?),
             _ => unreachable!("`dispatch` runs the other commands"),
         }
     }

@@ -10,7 +10,7 @@
 //! A decoder stops at the first byte if it does not support that level, because a newer level may
 //! change the rest of the encoding.
 
-use super::{Ino, Level, Newer, Proposal, SessionId, Stamp, codec};
+use super::{Level, Newer, Proposal, Stamp};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use bytes::BufMut;
 
@@ -18,6 +18,7 @@ const HEADER_BYTES: usize = 1 + size_of::<Stamp>();
 
 /// The reason why a log entry cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum EntryError {
     #[error("an entry of {0} bytes is too short")]
     Short(usize),
@@ -71,17 +72,6 @@ pub fn decode(bytes: &[u8], can: Level) -> Result<(Stamp, Proposal), EntryError>
     Ok((stamp, proposal))
 }
 
-/// Returns the session and file of a write entry, or `None` for any other entry. Only a prefix is
-/// decoded, so [`decode`] may still reject the entry.
-pub fn writer_and_file(bytes: &[u8], can: Level) -> Option<(SessionId, Ino)> {
-    let (head, body) = bytes.split_at_checked(HEADER_BYTES)?;
-    Newer::check(head[0], can).ok()?;
-    type Prefix = (SessionId, u64, u64);
-    let decoded = bincode::decode_from_slice::<Prefix, _>(body, bincode::config::standard());
-    let ((session, _, _), used) = decoded.ok()?;
-    Some((session, codec::written_file(&body[used..])?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,16 +91,6 @@ mod tests {
     #[test]
     fn entries_round_trip() {
         assert_eq!(decode(&encode(123, &proposal()), LEVEL), Ok((123, proposal())));
-    }
-
-    #[test]
-    fn a_write_is_recognized_by_its_prefix() {
-        let write = encode(123, &proposal());
-        assert_eq!(writer_and_file(&write, LEVEL), Some((SessionId(5), Ino(77))));
-        assert_eq!(writer_and_file(&write[..HEADER_BYTES + 4], LEVEL), None);
-        assert_eq!(writer_and_file(&[&[LEVEL + 1], &write[1..]].concat(), LEVEL), None);
-        let command = Command::BreakLock { ino: Ino(77) };
-        assert_eq!(writer_and_file(&encode(123, &Proposal { command, ..proposal() }), LEVEL), None);
     }
 
     #[test]

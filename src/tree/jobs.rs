@@ -17,8 +17,7 @@
 //! ```
 //!
 //! `queue` is the locked file or the lock directory. A HASH is the first 8 bytes, big-endian, of
-//! the SHA-256 of a path from the root, without the leading slash. Lock listings omit these locks,
-//! except in older releases.
+//! the SHA-256 of a path from the root, without the leading slash. Lock listings omit these locks.
 //!
 //! From feature level 6, a host may register its jobs although `/lock` is outside its scope. It
 //! does not see the registry. Its replica tells it the [`JobState`] of each of its own jobs, and a

@@ -10,10 +10,13 @@ use bincode::{Decode, Encode};
 /// A feature level. The first byte of each log entry is the level of its command.
 pub type Level = u8;
 
-/// The level that every version supports.
+/// The level at which a cluster's log begins.
 pub const FIRST_LEVEL: Level = 1;
 /// The highest level that this version supports. Levels 1 to 6 are released, and take no additions.
 pub const LEVEL: Level = 6;
+/// The level of 0.1.9, which every peer supports. Sessions open only from this level on, so only
+/// the tree, which replays stored logs, meets a lower one.
+pub(crate) const BASE_LEVEL: Level = 6;
 
 /// The level that znodes need.
 pub(crate) const ZNODE_LEVEL: Level = 3;
@@ -68,7 +71,7 @@ const VERSION_BYTES_MAX: usize = 64;
 pub struct Program {
     /// The highest feature level that it supports.
     pub level: Level,
-    /// The version for display, such as `0.1.4` or, with the commit, `0.1.4+1a2b3c4`; empty
+    /// The version for display, such as `0.2.0` or, with the commit, `0.2.0+1a2b3c4`; empty
     /// if unknown.
     pub version: String,
 }
@@ -77,15 +80,6 @@ impl Program {
     /// Returns the running build.
     pub fn this() -> Program {
         Program { level: LEVEL, version: env!("BUILD_VERSION").to_owned() }
-    }
-
-    /// Returns whether it takes a write of this length from an observer. Release 0.1.6 disconnects
-    /// one that proposes over 4 MiB at once, and earlier releases have no reason for such a write.
-    pub(crate) fn accepts_write(&self, length: usize) -> bool {
-        /// It leaves room for the proposals that are batched with the write.
-        const BYTES_MAX_OF_0_1_6: usize = (4 << 20) - (64 << 10);
-
-        length <= BYTES_MAX_OF_0_1_6 || self.version.split('+').next() != Some("0.1.6")
     }
 
     pub(super) fn is_printable(&self) -> bool {
@@ -107,6 +101,7 @@ impl Default for Program {
     "written by a newer keepfs (level {level}; this version supports up to {can}): install that \
      version or a later one"
 )]
+#[non_exhaustive]
 pub struct Newer {
     /// The level of the data.
     pub level: Level,
@@ -118,23 +113,5 @@ impl Newer {
     /// Returns an error if `level` is above `can`, the highest supported level.
     pub fn check(level: Level, can: Level) -> Result<(), Newer> {
         if level > can { Err(Newer { level, can }) } else { Ok(()) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_release_0_1_6_needs_a_large_write_in_pieces() {
-        let accepts = |version: &str, length| {
-            Program { level: WRITERS_LEVEL, version: version.into() }.accepts_write(length)
-        };
-
-        assert!(accepts("0.1.6", 3 << 20));
-        assert!(!accepts("0.1.6", 4 << 20));
-        assert!(!accepts("0.1.6+dc5da5c", 6 << 20));
-        assert!(accepts("0.1.7", 16 << 20));
-        assert!(accepts("0.1.60", 16 << 20));
     }
 }

@@ -52,7 +52,6 @@ mod apply;
 mod codec;
 mod deferred;
 mod digest;
-#[doc(hidden)]
 pub mod entry;
 pub(crate) mod graft;
 pub(crate) mod history;
@@ -78,15 +77,12 @@ mod view;
 mod writers;
 pub(crate) mod znodes;
 
-#[doc(hidden)]
-pub use crate::compat::tree::*;
-
 pub use access::OBSERVER_PREFIX;
 pub(crate) use access::ObserverId;
 pub(crate) use access::backup_nodes::{RUNS_CLIENT, TRUST_XATTR, TrustedHosts, is_tree_node_name};
 pub(crate) use access::fence::FENCE_COUNT_XATTR;
 pub use access::fence::FENCE_XATTR;
-pub(crate) use access::own_strategy::{Binding, ENROLL_AGAIN, OBSERVER_BACKUPS_LEVEL, UNREVIEWED};
+pub(crate) use access::own_strategy::{Binding, ENROLL_AGAIN, UNREVIEWED};
 pub(crate) use access::permission::Permission;
 pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]
@@ -95,10 +91,7 @@ pub(crate) use inode::content::Content;
 pub(crate) use inode::content::extents::Data;
 pub use inode::set_id::{SET_ID, set_id_lost};
 pub(crate) use lasting::{HELD, PAUSED, Xattr};
-pub(crate) use level::{
-    DIRECTORY_QUOTA_LEVEL, MANY_HOSTS_LEVEL, READ_SCOPE_LEVEL, SCOPE_LEVEL, WATERMARK_LEVEL,
-    WRITERS_LEVEL,
-};
+pub(crate) use level::{BASE_LEVEL, READ_SCOPE_LEVEL, WATERMARK_LEVEL, WRITERS_LEVEL};
 pub use level::{FIRST_LEVEL, LEVEL, Level, Newer, Program};
 pub(crate) use meta::scope::{Reach, Scope, Subtrees};
 pub(crate) use meta::tokens::{ReadToken, ScopedToken};
@@ -112,11 +105,11 @@ pub(crate) use ops::watermarks::{OrphanCommand, ReplicaWatermark};
 pub(crate) use recovery::{BackupOrigin, LOST_HISTORY, LOST_TREE, SkipZxids, TREE_NODE, zxid_at};
 pub(crate) use space::{Capacity, QUOTA_XATTR, QuotaLimits, USAGE_XATTR};
 pub use types::arguments::*;
-pub use types::command::*;
 pub use types::cookie_key::NameKey;
 pub use types::ids::*;
 pub use types::member::{Member, check_address, check_location, check_name};
 pub use types::outcome::*;
+pub use types::proposal::Proposal;
 pub use types::time::Time;
 pub(crate) use vacancies::Vacancies;
 pub use view::*;
@@ -194,90 +187,176 @@ pub struct Tree {
     own_jobs: Arc<[jobs::JobState]>,
 }
 
-/// A command as the core sees it. Its level, permission, fences and dispatch are exhaustive matches
-/// on this type, so the compiler lists the decisions that a new variant needs.
+/// An operation on the tree.
 ///
-/// [`Command::op`] borrows it from the released form, which documents the variants of the same
-/// name. That copies nothing. A [`Payload`] is decoded once, when the command runs.
-// A variant that the codec does not produce is an error.
-#[deny(dead_code)]
-#[rustfmt::skip]
-pub(crate) enum Op<'a> {
+/// The variants from [`Command::Znodes`] on have private arguments. Only keepfs builds them.
+// Level, permission, fences and dispatch are exhaustive matches, so the compiler lists the
+// decisions that a new variant needs. `tree/codec.rs` gives each variant its bytes.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+#[allow(private_interfaces, reason = "other crates only pass the payloads on")]
+pub enum Command {
+    /// Opens a session, and ends any live session with the same `host` and `client`. A retry with
+    /// the same `nonce` returns the same session. Proposed without a session.
+    ///
+    /// `seen` is the last entry that the caller had applied. The command is rejected if the live
+    /// session was opened after it, because the command may then be a delayed request from an
+    /// earlier client with that name.
     OpenSession {
-        host: &'a Name,
-        client: &'a Name,
+        host: Name,
+        /// The client's name on its host; empty for the host's own mount.
+        client: Name,
         replica: ReplicaId,
         nonce: u64,
         timeout_ms: u32,
         seen: Zxid,
     },
+    /// Moves a session to another replica. `nonce` must match the session's. `moves` counts the
+    /// session's moves, so that a delayed earlier move is rejected. Proposed without a session.
     MoveSession { session: SessionId, nonce: u64, moves: u64, replica: ReplicaId },
+    /// Ends the proposing session and releases its locks, tickets and ephemeral entries.
     CloseSession,
-    ExpireSessions { sessions: &'a [SessionId] },
-    Create(&'a Create),
-    Link { ino: Ino, parent: Ino, name: &'a Name },
-    Unlink { parent: Ino, name: &'a Name },
-    RemoveDirectory { parent: Ino, name: &'a Name },
-    Rename { from: Ino, name: &'a Name, to: Ino, new_name: &'a Name, how: RenameMode },
-    Write(&'a Write),
-    SetAttributes { ino: Ino, set: &'a SetAttributes },
+    /// Ends sessions that have timed out at the leader. Proposed without a session.
+    ExpireSessions { sessions: Vec<SessionId> },
+
+    /// Creates an inode. The effect depends on the role of the parent directory.
+    Create(Create),
+    /// Adds a hard link to `ino`.
+    Link { ino: Ino, parent: Ino, name: Name },
+    /// Removes a file's name. In a `lock` directory, this releases or withdraws the ticket.
+    Unlink { parent: Ino, name: Name },
+    /// Removes an empty directory.
+    RemoveDirectory { parent: Ino, name: Name },
+    /// Moves the entry `name` in `from` to `new_name` in `to`.
+    Rename { from: Ino, name: Name, to: Ino, new_name: Name, how: RenameMode },
+
+    /// Writes to a regular file.
+    Write(Write),
+    /// Changes an inode's mode, owner, size or times.
+    SetAttributes { ino: Ino, set: SetAttributes },
+    /// Extends a file, punches a hole or zeroes a range, like `fallocate`.
     Allocate { ino: Ino, offset: u64, length: u64, how: AllocateMode },
-    Store(&'a Stored),
-    SetXattr { ino: Ino, name: &'a Name, value: &'a [u8], how: XattrMode },
-    RemoveXattr { ino: Ino, name: &'a Name },
-    LetGo { inodes: &'a [Ino] },
-    Lock(&'a Lock),
+    /// Writes back bytes that were modified through a shared mapping. It never extends the file:
+    /// bytes past the current end are discarded.
+    Store(Stored),
+    /// Sets an extended attribute.
+    SetXattr { ino: Ino, name: Name, value: Box<[u8]>, how: XattrMode },
+    /// Removes an extended attribute.
+    RemoveXattr { ino: Ino, name: Name },
+    /// Declares that the proposing session does not have these unlinked inodes open.
+    LetGo { inodes: Vec<Ino> },
+
+    /// Acquires a byte-range lock (`flock` or `fcntl`), or queues for it.
+    Lock(Lock),
+    /// Releases the owner's locks in `start..=end`. Releasing a range that is not held is not an
+    /// error.
     Unlock { ino: Ino, owner: LockOwner, start: u64, end: u64 },
+    /// Cancels a lock request after an interrupt or timeout, and releases the lock if it was
+    /// granted in the meantime. `waiter` comes from [`Reply::Queued`].
     CancelWait { ino: Ino, waiter: u64 },
-    JoinQueue {
-        directory: Ino,
-        name: &'a Name,
-        ticket: &'a TicketInfo,
-        create: &'a Create,
-        wait: bool,
-    },
+    /// Queues another ticket under an existing ticket's name. The new ticket becomes the directory
+    /// entry once the earlier tickets of that name are removed. The reply is `Granted` or `Queued`;
+    /// without `wait`, it fails with `WouldBlock` instead of queueing.
+    JoinQueue { directory: Ino, name: Name, ticket: TicketInfo, create: Box<Create>, wait: bool },
+    /// Removes a ticket whose process has exited. It is identified by inode, not by name.
     DropTicket { directory: Ino, ticket: Ino },
-    RecordSnapshot { host: Ino, name: &'a Name, size: Option<u64>, manifest: &'a [u8] },
-    Found { cluster: u128, members: &'a [Member], limits: TreeLimits, name_key: NameKey },
-    SetMembers { members: &'a [Member] },
+
+    /// Records a backup snapshot: adds the manifest `snapshots/NAME` to the backup node `host`. A
+    /// snapshot of a stream has a `size`, and becomes the content of the node's `backup` file.
+    RecordSnapshot { host: Ino, name: Name, size: Option<u64>, manifest: Box<[u8]> },
+
+    /// Bootstraps the cluster. Proposed by the first leader; repetitions are ignored.
+    Found {
+        cluster: u128,
+        members: Vec<Member>,
+        limits: TreeLimits,
+        /// The cluster's secret key for readdir cookies.
+        name_key: NameKey,
+    },
+    /// Replaces the member list. It is attached to each Raft configuration change.
+    SetMembers { members: Vec<Member> },
+    /// Performs the next batch of deferred work; see [`Tree::has_work`]. Proposed without a
+    /// session.
     Work,
-    IssueToken { token: u64, terms: &'a TokenTerms },
-    RedeemToken { token: u64, name: &'a str, joiner: u64 },
+    /// Records a new join token.
+    IssueToken { token: u64, terms: TokenTerms },
+    /// Uses a join token to enroll under `name`. `joiner` identifies the joining host, so that a
+    /// retry does not count as another use.
+    RedeemToken { token: u64, name: String, joiner: u64 },
+    /// Revokes a join token, and the access of the mounts that enrolled with it.
     RevokeToken { token: u64 },
-    DeclareProgram { replica: ReplicaId, program: &'a Program },
+    /// Records the version and feature level that a member runs. Proposed without a session.
+    DeclareProgram { replica: ReplicaId, program: Program },
+    /// Raises the cluster's feature level, if every member has declared support for it. Proposed by
+    /// the leader without a session.
     RaiseLevel { to: Level },
+    /// A no-op of the given feature level. It is used to test future levels and to detect lost
+    /// proposals.
     Probe { level: Level },
-    KeepSealed { ino: Ino, old: &'a Option<Box<[u8]>>, new: &'a [u8] },
+    /// Stores an encrypted secret with a backup directory, if the current value equals `old`.
+    /// `/backup` holds the key of all backups; a backup node holds its repository's credentials.
+    KeepSealed { ino: Ino, old: Option<Box<[u8]>>, new: Box<[u8]> },
+    /// Replaces a backup snapshot's manifest, if its `mzxid` still equals `seen`. If the node's
+    /// `backup` file refers to this snapshot, `shows` gives the name and size of the snapshot that
+    /// it refers to instead.
     AmendSnapshot {
         host: Ino,
-        name: &'a Name,
+        name: Name,
         seen: Zxid,
-        manifest: &'a [u8],
-        shows: &'a Option<(Name, u64)>,
+        manifest: Box<[u8]>,
+        shows: Option<(Name, u64)>,
     },
-    ForgetSnapshot { host: Ino, name: &'a Name, seen: Zxid },
+    /// Removes a backup snapshot's manifest, if its `mzxid` still equals `seen` and the node's
+    /// `backup` file does not refer to it.
+    ForgetSnapshot { host: Ino, name: Name, seen: Zxid },
+    /// Changes the tree's limits. `None` leaves a limit unchanged.
     SetLimits { file_bytes: Option<u64>, tree_bytes: Option<u64>, inodes: Option<u64> },
+    /// Forcibly releases all holders of a locked file or `lock` directory, for an operator.
     BreakLock { ino: Ino },
+    /// Removes an ephemeral entry of the proposing session because its process has exited or, if
+    /// `unrenewed`, its lease has expired. A claimed entry returns to its queue.
     EndEphemeral { ino: Ino, unrenewed: bool },
-    AsOwner { users: &'a [Range<u32>], deed: &'a OwnerCommand },
+    /// Runs `deed` if the caller has the ownership that it requires when the entry is applied.
+    /// `users` are the ranges of user ids whose files the caller may treat as its own.
+    AsOwner { users: Vec<Range<u32>>, deed: OwnerCommand },
+    /// Clears the given set-id bits of a file, without overwriting concurrent mode changes.
     DropSetId { ino: Ino, bits: u32 },
+    /// Like [`Command::CancelWait`] for a byte range, but keeps the lock if it was already granted.
     LeaveQueue { ino: Ino, waiter: u64 },
-    EndEntry { parent: Ino, name: &'a Name, ino: Ino },
-    Znodes(Payload<'a, znodes::ZnodeCommand>),
-    Graft(Payload<'a, graft::EditBatch>),
-    Authored(Payload<'a, history::Authored>),
-    Erase(Payload<'a, history::Erase>),
-    Replace(Payload<'a, Replace>),
-    ConditionalBreak(Payload<'a, ConditionalBreak>),
-    Attributed(Payload<'a, history::Attributed>),
-    SkipZxids(Payload<'a, SkipZxids>),
-    IssueScopedToken(Payload<'a, ScopedToken>),
-    Follow(Payload<'a, znodes::FollowCommand>),
-    Orphans(Payload<'a, OrphanCommand>),
-    Watermark(Payload<'a, ReplicaWatermark>),
-    IssueReadToken(Payload<'a, ReadToken>),
-    Writer(Payload<'a, WriteCommand>),
-    Publication(Payload<'a, graft::Publication>),
+    /// Like [`Command::EndEphemeral`] after a process exit, but for one specific name of `ino`. It
+    /// applies only if the name still refers to `ino`.
+    EndEntry { parent: Ino, name: Name, ino: Ino },
+
+    /// Changes znodes or ZooKeeper sessions.
+    Znodes(Payload<znodes::ZnodeCommand>),
+    /// Applies a batch of edits of a restore or an undo.
+    Graft(Payload<graft::EditBatch>),
+    /// Runs a command, and records the process that issued it.
+    Authored(Payload<history::Authored>),
+    /// Erases the history at and below a path.
+    Erase(Payload<history::Erase>),
+    /// Replaces a file's content, if it is still the one that the caller saw.
+    Replace(Payload<Replace>),
+    /// Like [`Command::BreakLock`], unless the lock was granted again since the caller saw it.
+    ConditionalBreak(Payload<ConditionalBreak>),
+    /// Runs a command, and records its origin.
+    Attributed(Payload<history::Attributed>),
+    /// Makes the log continue at a higher index.
+    SkipZxids(Payload<SkipZxids>),
+    /// Like [`Command::IssueToken`], for hosts with restricted writes.
+    IssueScopedToken(Payload<ScopedToken>),
+    /// Loads or follows a ZooKeeper ensemble.
+    Follow(Payload<znodes::FollowCommand>),
+    /// Reports which orphans an observer has released or keeps.
+    Orphans(Payload<OrphanCommand>),
+    /// Releases orphans for all observers of a replica.
+    Watermark(Payload<ReplicaWatermark>),
+    /// Like [`Command::IssueToken`], for hosts that read only parts of the tree.
+    IssueReadToken(Payload<ReadToken>),
+    /// Writes, closes or publishes a file that a writer has open.
+    Writer(Payload<WriteCommand>),
+    /// Publishes changes to several files in one step.
+    Publication(Payload<graft::Publication>),
 }
 
 /// The built-in directories, as (inode, parent, name, mode, role).

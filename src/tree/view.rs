@@ -4,6 +4,7 @@ use super::{Ino, LockMode, LockOwner, Name, ReplicaId, SessionId, Stamp, Time, T
 
 /// The kind of an inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+#[non_exhaustive]
 pub enum Kind {
     File,
     Directory,
@@ -18,6 +19,7 @@ pub enum Kind {
 
 /// The role of a directory, which defines what creating an entry in it does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+#[non_exhaustive]
 pub enum Role {
     /// An ordinary directory.
     #[default]
@@ -78,6 +80,7 @@ impl Role {
 
 /// The options that make entries of an `ephemeral` directory expire before their session ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, bincode::Encode, bincode::Decode)]
+#[non_exhaustive]
 pub struct EphemeralOptions {
     /// Whether an entry is removed when the process that created it exits.
     pub bound: bool,
@@ -87,6 +90,7 @@ pub struct EphemeralOptions {
 
 /// An inode's attributes: the fields of `stat` plus those of ZooKeeper's `Stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Attributes {
     pub ino: Ino,
     pub kind: Kind,
@@ -137,6 +141,7 @@ impl Attributes {
 }
 
 /// One entry of a directory listing.
+#[non_exhaustive]
 pub struct DirectoryEntry<'a> {
     /// The value to pass to [`Tree::list`](super::Tree::list) to continue after this entry. It is
     /// stable for the lifetime of the entry, above 2 and below 2^62.
@@ -148,6 +153,7 @@ pub struct DirectoryEntry<'a> {
 
 /// One holder or waiter of a lock, as reported by `.keepfs/locks`, `F_GETLK` and virtual xattrs.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct LockView {
     /// The locked file, or the `lock` directory.
     pub ino: Ino,
@@ -175,6 +181,7 @@ pub struct LockView {
 
 /// A live session.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct SessionView {
     pub session: SessionId,
     pub host: Name,
@@ -192,6 +199,7 @@ pub struct SessionView {
 
 /// The tree's size and limits, for `statfs` and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Usage {
     pub inodes: u64,
     /// The total size of data, names and xattrs.

@@ -5,9 +5,6 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The byte order mark that some Windows editors put at the start of UTF-8 files.
-pub(crate) const BOM: &str = "\u{feff}";
-
 /// Reads to the end, or fails after at most one byte more than `limit`.
 pub(crate) fn read(from: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     super::threads::assert_not_driver("a user's file");
@@ -43,35 +40,56 @@ pub(crate) fn too_large(limit: u64) -> String {
     format!("it is too large: the limit is {}", bytesize::ByteSize(limit))
 }
 
-/// Returns UTF-8 text without its byte order mark, or an error that names the encoding.
+/// Returns UTF-8 text without its byte order mark, or an error that names the first invalid line.
 pub(crate) fn decode(bytes: &[u8]) -> Result<&str, String> {
-    refuse_wide(bytes)?;
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(text.trim_start_matches(BOM)),
-        Err(error) => {
-            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            Err(format!("line {line} is not UTF-8; save the file as UTF-8"))
-        }
-    }
+    str::from_utf8(bytes).map(without_bom).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        not_utf8(line)
+    })
 }
 
-/// Fails for UTF-16 and UTF-32, with or without a byte order mark.
-pub(crate) fn refuse_wide(bytes: &[u8]) -> Result<(), String> {
-    let encoding = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "UTF-16",
-        [a, 0, b, 0, ..] | [0, a, 0, b, ..] if *a != 0 && *b != 0 => "UTF-16",
-        _ => return Ok(()),
-    };
-    Err(format!("the text is {encoding}; save it as UTF-8"))
+/// Returns the reason for refusing a line in another encoding. The first line is 1.
+pub(crate) fn not_utf8(line: usize) -> String {
+    format!("line {line} is not UTF-8; save the file as UTF-8")
 }
 
-/// Strips the whitespace, byte order mark and quotes that may surround a pasted value.
+/// Strips the byte order mark that some Windows editors put at the start of UTF-8 files.
+pub(crate) fn without_bom(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
+}
+
+/// Trims a value that was pasted, or that a shell took from a file.
 pub(crate) fn pasted(text: &str) -> &str {
-    text.trim_matches(is_wrapping)
+    without_bom(text).trim()
 }
 
-/// Returns whether [`pasted`] strips this character.
+/// Returns whether this is a blank, a quote or an invisible mark, as can surround copied text.
 pub(crate) fn is_wrapping(character: char) -> bool {
     character.is_whitespace() || "\u{feff}\u{200b}\"'‘’“”".contains(character)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_utf8_with_or_without_a_byte_order_mark() {
+        let cases: [(&[u8], _); 4] = [
+            (b"a\r\n", Ok("a\r\n")),
+            (b"\xef\xbb\xbfa\r\n", Ok("a\r\n")),
+            (b"a\r\ncaf\xe9", Err(not_utf8(2))),
+            (b"\xff\xfea\0", Err(not_utf8(1))),
+        ];
+
+        for (bytes, expected) in cases {
+            assert_eq!(decode(bytes), expected);
+        }
+    }
+
+    #[test]
+    fn a_pasted_value_is_trimmed_and_keeps_its_quotes() {
+        for (text, expected) in [(" a b\r\n", "a b"), ("\u{feff} a", "a"), (" 'a' ", "'a'")] {
+            assert_eq!(pasted(text), expected);
+        }
+    }
 }

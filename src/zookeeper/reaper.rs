@@ -39,9 +39,6 @@
 //! Followers count too, so an election loses nothing. The leader saves its count in the tree, so a
 //! restart loses little. A gateway that starts to serve gives up the sessions that it inherits,
 //! instead of timing them from the start.
-//!
-//! Below feature level 4 the tree records no absences. Only the sessions of gateways that are gone
-//! are then timed, and a restart loses the count.
 
 #[cfg(test)]
 mod tests;
@@ -49,7 +46,7 @@ mod tests;
 use super::gateway::{SESSIONS_PER_COMMAND, expiry_budget, takeover_wait};
 use crate::cluster::{Cluster, clock};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
-use crate::tree::znodes::{ATTENDANCE_LEVEL, Attachment, Attendance, ZnodeCommand};
+use crate::tree::znodes::{Attachment, Attendance, ZnodeCommand};
 use crate::tree::{Ino, SessionId, Tree, Zxid};
 use crate::util::clock::wall_clock;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,15 +125,11 @@ impl Reaper {
         self.count_where(&tree, true, Duration::from_nanos(clock::now()), |it| it == own);
         self.counts.retain(|gateway, _| *gateway == own);
         self.is_finished = self.counts.is_empty();
-        let commands = if tree.level() >= ATTENDANCE_LEVEL {
-            vec![ZnodeCommand::Attendance(Attendance::Present { serving_since: tree.zxid() })]
-        } else {
-            self.expiries(&tree)
-        };
+        let present = Attendance::Present { serving_since: tree.zxid() };
         drop(tree);
 
         if !self.is_finished && self.is_idle() {
-            self.submit(cluster, own, commands);
+            self.submit(cluster, own, vec![ZnodeCommand::Attendance(present)]);
         }
     }
 
@@ -184,9 +177,6 @@ impl Reaper {
     /// Returns the commands that the leader must propose, as of the last [`Reaper::count`].
     pub fn due_commands(&self, tree: &Tree, silent: &[SessionId]) -> Vec<ZnodeCommand> {
         let mut commands = self.expiries(tree);
-        if tree.level() < ATTENDANCE_LEVEL {
-            return commands;
-        }
 
         let is_missing = |it: &&SessionId| self.counts.contains_key(*it) || silent.contains(it);
         let absent = self.unrecorded.iter().filter(is_missing);

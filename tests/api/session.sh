@@ -84,9 +84,9 @@ daemon 'backup list' backup list
 rebuilds() { "$keepfs" backup rebuild-catalog --json --at "$data" | grep -c '"fate"'; }
 until_true rebuilds
 daemon 'backup rebuild-catalog' backup rebuild-catalog
-daemon 'backup restic' backup restic web
-daemon 'backup password' backup password web --rotate
-daemon 'backup recovery-key' backup recovery-key web
+daemon 'backup restic' backup key restic web
+daemon 'backup password' backup key password web --rotate
+daemon 'backup recovery-key' backup key recovery-key web
 until_true test -s "$out/variables of notify.names"
 until_true grep -q '^alarm = ' "$a/backup/node/hooks/status"
 until_true grep -q '^problem = ' "$a/backup/node/broken/status"
@@ -116,7 +116,7 @@ daemon 'backup restore --dry-run' backup restore "web@$snapshot:$scratch/files" 
 daemon 'backup forget' backup forget "web@$replaced" --dry-run
 daemon 'backup pause' backup pause web
 daemon 'backup resume' backup resume web
-daemon 'backup login' backup login web
+daemon 'backup login' backup key login web
 # A refused edit gives the second schedule a fault to report.
 "$keepfs" backup schedule --node scheduled "$scratch/files" --at "$data" >&2
 echo nonsense >"$a/backup/node/scheduled/strategy" || :
@@ -158,13 +158,13 @@ done
 json status status "$a"
 json 'status of nothing' status "$scratch/nothing"
 json ls ls "$a"
-json inspect inspect "$data"
+json inspect debug inspect "$data"
 cp -r "$golden" stopped
-json inspect inspect stopped
+json inspect debug inspect stopped
 rm -r stopped/log && touch stopped/log
-json inspect inspect stopped
-json bench bench --each 10ms --watch "$observer" "$a"
-json 'bench locks' bench locks --each 10ms "$a"
+json inspect debug inspect stopped
+json bench debug bench --each 10ms --watch "$observer" "$a"
+json 'bench locks' debug bench locks --each 10ms "$a"
 daemon sessions sessions
 daemon locks locks
 daemon limits limits

@@ -41,26 +41,11 @@ fn released_settings_take_effect() {
         let in_file = check(&given, Some(file.path()), Vec::new());
         breaks.extend(in_file.map(|problem| format!("`{line}` in the file: {problem}")));
 
+        let names = variables(&given).into_iter().map(|(name, _)| (name.into(), "".into()));
+        breaks.extend(unknown_variables(names).iter().map(|name| format!("{name} is unknown")));
+
         let in_environment = check(&given, None, variables(&given));
         breaks.extend(in_environment.map(|problem| format!("`{line}` as KEEPFS_*: {problem}")));
-    }
-    lists::assert_no_breaks(&breaks);
-}
-
-/// [`Config::load`] validates these settings, but does not return them.
-#[test]
-fn released_daemon_settings_are_accepted() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let mut breaks = Vec::new();
-    for line in lists::read("daemon_settings.txt") {
-        let text = line.replace("; ", "\n");
-        let variables = variables(&text.parse().unwrap());
-        fs::write(file.path(), text).unwrap();
-
-        let unknown = unknown_variables(variables.iter().map(|(name, _)| (name.into(), "".into())));
-        breaks.extend(unknown.iter().map(|name| format!("{name} is unknown")));
-        breaks.extend(check(&Table::new(), Some(file.path()), Vec::new()));
-        breaks.extend(check(&Table::new(), None, variables));
     }
     lists::assert_no_breaks(&breaks);
 }

@@ -30,6 +30,12 @@ fn a_released_level_gains_no_variant() {
     let mut breaks = Vec::new();
     for line in lists::read("variants.txt") {
         let (path, released) = line.split_once(": ").expect("MODULE ENUM: VARIANT, ...");
+        let path = match path {
+            // It lists the commands with a number. The line of `Op` has all commands.
+            "tree Command" => continue,
+            "tree Op" => "tree Command",
+            other => other,
+        };
         let (module, name) = path.split_once(' ').expect("MODULE ENUM");
         let released: Vec<String> = released.split(", ").map(str::to_owned).collect();
 

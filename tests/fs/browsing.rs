@@ -6,11 +6,11 @@ use crate::support::cluster::{Cluster, LONG_TIMEOUTS};
 use crate::support::mounted::Mounted;
 use crate::support::shell::ScriptResult;
 use crate::support::{can_mount, eventually, has_programs};
-use keepfs::cluster::Cluster as _;
-use keepfs::cluster::snapshots::{
+use keepfs::backup_api::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary, directory_name,
 };
-use keepfs::cluster::streams::{StreamDone, StreamSource};
+use keepfs::backup_api::streams::{StreamDone, StreamSource};
+use keepfs::cluster::Cluster as _;
 use keepfs::mount::{Mount, MountConfig};
 use keepfs::tree::{Command, Ino, Kind};
 use std::fs;

@@ -94,6 +94,13 @@ level6c() (
     seq 4000 >backup/second; echo >commit
     jq -es 'map(.delivery.count) == [1, 1]' snapshots/*Z-*/manifest >/dev/null
 )
+# Stores one run of a script under `keepfs backup store`.
+level6d() (
+    mkdir -p "$1/backup/node/nightly/backup" && cd "$1/backup/node/nightly"
+    "$keepfs" backup store nightly --at "$1" -- \
+        sh -c "cd '$PWD/backup'; seq 5000 >dump; sleep 3; echo done >log"
+    jq -e '.delivery.count == 2 and .delivery.command' snapshots/latest/manifest >/dev/null
+)
 
 # Three replicas, two of which joined, killed at different times: c lacks the last backup, and a
 # has entries that were never committed.
@@ -111,8 +118,9 @@ seq 1000 >"$work/c/backup/node/db/backup"
 [[ $kind != level[456]* ]] || "$keepfs" token --at "$work/a" --write /app --root-squash >/dev/null
 [[ $kind != level[56]* ]] || level5 "$work/a"
 [[ $kind != level6* ]] || level6 "$work/a"
-[[ $kind != level6[bc] ]] || level6b "$work/a"
-[ "$kind" != level6c ] || level6c "$work/a"
+[[ $kind != level6[bcd] ]] || level6b "$work/a"
+[[ $kind != level6[cd] ]] || level6c "$work/a"
+[ "$kind" != level6d ] || level6d "$work/a"
 hold "$work/a" web
 crash c
 files "$work/a/app/second"

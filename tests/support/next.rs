@@ -8,5 +8,5 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let Program { level, version } = Program::this();
-    keepfs::cli::main_as(Program { level: level + 1, version: format!("{version}-next") })
+    keepfs::main_as(Program { level: level + 1, version: format!("{version}-next") })
 }

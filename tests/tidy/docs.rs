@@ -48,7 +48,7 @@ fn is_module_folder(word: &str) -> bool {
     word.ends_with('/') && LAYERS.iter().any(|(module, _)| *module == first)
 }
 
-/// The short forms still work, but a reader would not find them in the help.
+/// A reader would not find the short forms in the help, and only those of `keepfs file` work.
 #[test]
 fn the_manual_spells_commands_as_the_help_does() {
     let commands = "put publish create cat ls rm mv mkdir import export cut-over inspect bench";

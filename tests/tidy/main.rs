@@ -29,16 +29,18 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("session", &["tree"]),
     ("replica", &["session", "tree"]),
     ("cluster", &["session", "tree"]),
+    ("edits", &["cluster", "tree"]),
+    ("backup_api", &["tree"]),
     ("report", &["cluster", "tree"]),
     ("disk", &["replica", "tree"]),
     ("peers", &["replica", "tree"]),
     ("node", &["cluster", "disk", "peers", "replica", "session", "tree"]),
     ("observer", &["cluster", "disk", "peers", "session", "tree"]),
-    ("client", &["cluster", "tree"]),
-    ("mount", &["cluster", "procfs", "report", "tree"]),
-    ("backup", &["client", "cluster", "http", "peers", "tree"]),
-    ("zookeeper", &["client", "cluster", "http", "tree"]),
-    ("console", &["client", "cluster", "http", "peers", "report", "tree"]),
+    ("client", &["cluster", "edits", "tree"]),
+    ("mount", &["backup_api", "cluster", "edits", "procfs", "report", "tree"]),
+    ("backup", &["backup_api", "client", "cluster", "edits", "http", "peers", "tree"]),
+    ("zookeeper", &["backup_api", "client", "cluster", "edits", "http", "tree"]),
+    ("console", &["backup_api", "client", "cluster", "edits", "http", "peers", "report", "tree"]),
     ("migration", &["backup", "disk", "node", "peers", "replica", "tree"]),
     ("sim", &["cluster", "observer", "peers", "replica", "session", "tree", "zookeeper"]),
     ("config", &["cluster", "console", "node", "tree", "zookeeper"]),
@@ -46,10 +48,12 @@ const LAYERS: &[(&str, &[&str])] = &[
         "admin",
         &[
             "backup",
+            "backup_api",
             "client",
             "cluster",
             "config",
             "disk",
+            "edits",
             "mount",
             "node",
             "observer",
@@ -64,6 +68,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "admin",
             "backup",
+            "backup_api",
             "cluster",
             "config",
             "console",
@@ -73,6 +78,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "node",
             "peers",
             "procfs",
+            "report",
             "tree",
             "zookeeper",
         ],
@@ -82,12 +88,14 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "admin",
             "backup",
+            "backup_api",
             "client",
             "cluster",
             "config",
             "console",
             "daemon",
             "disk",
+            "edits",
             "migration",
             "mount",
             "node",
@@ -99,9 +107,6 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
 ];
-
-/// Re-exports released items under their former paths, so it stands outside the layers.
-const COMPAT: &str = "src/compat.rs";
 
 /// Files and directories whose code must be deterministic and free of I/O.
 const PURE: &[&str] = &[
@@ -204,7 +209,7 @@ fn imports_respect_the_layers() {
     for source in &sources {
         let module = source.module();
         let is_listed = LAYERS.iter().any(|(known, _)| *known == module);
-        if !is_listed && !["compat", "lib", "main"].contains(&module.as_str()) {
+        if !is_listed && !["lib", "main"].contains(&module.as_str()) {
             problems.push(format!("{}: module {module} is not listed in LAYERS", source.name()));
         }
     }
@@ -234,7 +239,7 @@ fn there_are_no_import_cycles() {
 }
 
 fn graph(sources: &[Source], directory: &str) -> Graph {
-    let files = sources.iter().filter(|source| !["src/main.rs", COMPAT].contains(&&*source.name()));
+    let files = sources.iter().filter(|source| source.name() != "src/main.rs");
     Graph::new(files.map(|source| (source.name(), source.text.as_str())), directory)
 }
 
@@ -297,8 +302,7 @@ fn reads_of_proc_are_detected() {
 #[test]
 fn functions_are_short_and_comments_fit_the_width() {
     let mut problems = Vec::new();
-    let is_generated = |source: &Source| source.text.contains("\n//! @generated ");
-    for source in all_sources().into_iter().filter(|source| !is_generated(source)) {
+    for source in all_sources() {
         let name = source.name();
         let lines: Vec<&str> = source.text.lines().collect();
         for (number, line) in lines.iter().enumerate() {

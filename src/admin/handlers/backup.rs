@@ -4,14 +4,13 @@ use super::{AdminError, AdminRequest, BodyWriter, Caller, to_json};
 use crate::backup::catalog::{Catalog, TreeCatalog};
 use crate::backup::model::identity::IdentifiedHost;
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::writer::Attribution;
 use crate::backup::repository::key_conflict;
 use crate::backup::restore::{
     Depth, Dump, Holes, OpenedTarget, Output, Provenance, RestoreFilter, Target, Wanted,
 };
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::pause::{note_restore, set_paused};
-use crate::backup::run::status::summary::{Assessment, faults_of};
+use crate::backup::run::status::summary::faults_of;
 use crate::backup::run::{ALL_TASKS, RELEASE, RunReply, last};
 use crate::util::{escape, oneshot};
 use serde::{Deserialize, Serialize};
@@ -26,14 +25,14 @@ pub(super) struct NodeFilter {
 }
 
 impl NodeFilter {
-    /// Returns the node, if any. Earlier releases send `backup.check` without arguments.
+    /// Returns the node, if any.
     pub fn of(request: &AdminRequest<'_>) -> Result<Option<String>, AdminError> {
-        Ok(request.arguments::<Option<NodeFilter>>()?.and_then(|filter| filter.host))
+        Ok(request.arguments::<NodeFilter>()?.host)
     }
 
     /// Returns the node, if any. Fails if there is none of that name.
     fn registered(request: &AdminRequest<'_>) -> Result<Option<String>, AdminError> {
-        match request.arguments::<NodeFilter>()?.host {
+        match NodeFilter::of(request)? {
             Some(host) if !catalog(request).is_registered(&host) => {
                 Err(AdminError::UnknownNode(host))
             }
@@ -53,7 +52,7 @@ pub(super) struct JobArguments {
 struct RunArguments {
     #[serde(flatten)]
     job: JobArguments,
-    /// Overrides `what`, which only older daemons then read.
+    /// Whether all tasks run, whatever `what` says.
     #[serde(default)]
     all_tasks: bool,
 }
@@ -69,11 +68,15 @@ struct PauseArguments {
 pub(super) struct TargetArguments {
     /// `NODE[@SNAPSHOT][:PATH]`
     pub target: String,
+}
+
+#[derive(Deserialize)]
+struct ReadArguments {
+    target: String,
     /// If set, the depth to which entries are listed, without file contents.
     names: Option<usize>,
-    /// Absent in requests from older clients, which expect a single snapshot.
-    output: Option<Output>,
-    pub details: Option<Wanted>,
+    output: Output,
+    details: Option<Wanted>,
     #[serde(default)]
     holes: Holes,
 }
@@ -102,43 +105,14 @@ pub struct SnapshotRow {
     /// The command that printed the stream.
     pub command: Option<String>,
     /// The host from which the data came. Snapshots of earlier releases may not record it.
-    #[serde(default)]
     pub writer: Option<String>,
     /// Whether it is a stream from a host that the node does not belong to.
-    #[serde(default)]
     pub outsider: bool,
     /// An error or warning about the snapshot.
     pub problem: Option<String>,
-}
-
-/// A [`SnapshotRow`] with what older clients ignore.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ListedSnapshot {
-    #[serde(flatten)]
-    pub row: SnapshotRow,
     /// The host name that a restic client has stated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restic_host: Option<String>,
-}
-
-/// One node in `keepfs backup status`.
-#[derive(Serialize, Deserialize)]
-pub struct StatusRow {
-    pub node: String,
-    /// The replica that runs the node's backups.
-    pub host: Option<String>,
-    /// Whether that replica is available.
-    pub is_here: bool,
-    /// The text of the node's `status` file.
-    pub status: String,
-}
-
-/// A [`StatusRow`] with the decision on its health, which older clients ignore.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct AssessedRow {
-    #[serde(flatten)]
-    pub row: StatusRow,
-    pub assessment: Assessment,
 }
 
 /// The result of a finished run, prune or restore test.
@@ -148,9 +122,7 @@ pub struct JobResult {
     pub errno: i32,
     /// The request's report, as the node's `run`, `prune` or `drill` file has got it.
     pub text: String,
-    /// The reason of a request that has failed without a report. `text` then repeats it, for
-    /// releases up to 0.1.7.
-    #[serde(default)]
+    /// The reason of a request that has failed without a report. `text` is then empty.
     pub refusal: Option<String>,
 }
 
@@ -160,19 +132,14 @@ pub struct ReadHeader {
     pub snapshot: String,
     pub manifest: Manifest,
     pub is_directory: bool,
-    #[serde(default)]
     pub(crate) provenance: Provenance,
     /// The name of the first entry.
-    #[serde(default)]
     pub(crate) name: Vec<u8>,
     /// Where the target was on the node's host. `None` without a PATH, and for dumps and archives.
-    #[serde(default)]
     pub(crate) origin: Option<PathBuf>,
     /// The target's PATH, also in an archive. `None` for a dump or the whole node.
-    #[serde(default)]
     pub(crate) path: Option<PathBuf>,
     /// The patterns of the request that match nothing.
-    #[serde(default)]
     pub(crate) unmatched: RestoreFilter,
 }
 
@@ -213,10 +180,8 @@ pub fn list(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 }
 
 /// Builds the row for a snapshot. An unreadable manifest yields a `bad` row instead of an error.
-fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> ListedSnapshot {
-    let json = catalog.manifest(node, &snapshot);
-    let is_attributed = json.as_ref().is_ok_and(|json| Attribution::of(json).attributed);
-    let manifest = json.and_then(|json| Manifest::from_json(&json));
+fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> SnapshotRow {
+    let manifest = catalog.manifest(node, &snapshot).and_then(|json| Manifest::from_json(&json));
     let mut row = SnapshotRow {
         node: node.to_owned(),
         snapshot,
@@ -232,21 +197,22 @@ fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> ListedSnapshot {
         writer: None,
         outsider: false,
         problem: None,
+        restic_host: None,
     };
     let manifest = match manifest {
         Ok(manifest) => manifest,
         Err(error) => {
             row.problem = Some(error.to_string());
-            return ListedSnapshot { row, restic_host: None };
+            return row;
         }
     };
 
-    let restic_host = manifest.restic_host().map(str::to_owned);
+    row.restic_host = manifest.restic_host().map(str::to_owned);
     if let Some(dump) = Dump::of(&manifest) {
         (row.dump, row.command) = (Some(dump.name()), dump.command.map(str::to_owned));
     }
     let forgotten = manifest.is_forgotten().then(|| "forgotten".to_owned());
-    let is_writer_known = is_attributed || manifest.writer != manifest.receiver();
+    let is_writer_known = manifest.attributed || manifest.writer != manifest.receiver();
     row.writer = is_writer_known.then(|| manifest.writer.clone());
     row.outsider = manifest.is_outsider();
     row.state = manifest.state.name().into();
@@ -260,18 +226,13 @@ fn row(catalog: &TreeCatalog, node: &str, snapshot: String) -> ListedSnapshot {
         None if manifest.directory => vec!["directory".into()],
         None => vec!["stream".into()],
     };
-    ListedSnapshot { row, restic_host }
+    row
 }
 
 /// Returns the backup status of one node or of all. Works without a quorum.
 pub fn status(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let NodeFilter { host } = request.arguments()?;
-    let nodes = request.backup.assess(host.as_deref())?;
-    let rows = Vec::from_iter(nodes.into_iter().map(|(it, assessment)| {
-        let row =
-            StatusRow { node: it.node, host: it.host, is_here: it.is_here, status: it.status };
-        AssessedRow { row, assessment }
-    }));
+    let rows = request.backup.assess(host.as_deref())?;
     match host {
         Some(host) if rows.is_empty() => Err(AdminError::UnknownNode(host)),
         _ => to_json(rows),
@@ -347,12 +308,8 @@ fn run_job(request: &AdminRequest<'_>, file: &str, job: JobArguments) -> Result<
         (true, None) => last(Arc::new(request.node.clone()), &host, file).unwrap_or_default(),
         (false, None) if errno == libc::ENOENT => return Err(AdminError::UnknownNode(host)),
         (false, None) => {
-            let why = escape::line(reply.why);
-            return to_json(JobResult {
-                errno,
-                text: format!("failed: {why}\n"),
-                refusal: Some(why),
-            });
+            let refusal = Some(escape::line(reply.why));
+            return to_json(JobResult { errno, text: String::new(), refusal });
         }
     };
     to_json(JobResult { errno, text, refusal: None })
@@ -404,13 +361,9 @@ pub fn matrix(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 
 /// Opens a snapshot. Returns a [`ReadHeader`], and a body that streams the contents as frames.
 pub fn read(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
-    let TargetArguments { target, names, output, details, holes } = request.arguments()?;
+    let ReadArguments { target, names, output, details, holes } = request.arguments()?;
     let target = request.target(&target)?;
-    let opened = match output {
-        Some(output) => request.backup.open_all(&target, output, details),
-        None => request.backup.look_into(&target).map(|opened| (opened, Provenance::default())),
-    };
-    let (mut opened, mut provenance) = opened?;
+    let (mut opened, mut provenance) = request.backup.open_all(&target, output, details)?;
     opened.holes = holes;
     provenance.retain_gaps(|_| names.is_none());
 

@@ -2,7 +2,7 @@
 
 use super::{AdminError, AdminRequest, BodyWriter, to_json};
 use crate::cluster::Failure;
-use crate::cluster::graft::{current_tree, explain};
+use crate::edits::graft::{current_tree, explain};
 use crate::zookeeper::export::{Activity, Snapshot};
 use serde_json::Value;
 

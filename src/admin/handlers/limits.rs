@@ -2,7 +2,7 @@
 
 use super::{AdminError, AdminRequest, to_json};
 use crate::cluster::Cluster;
-use crate::mount::control::limits_json;
+use crate::report::rows::limits as limits_json;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 //! resulting members.
 
 use super::removal::{Removal, Succession};
-use super::{AdminError, AdminRequest, HandlerResult, to_json};
+use super::{AdminError, AdminRequest, BodyWriter, to_json};
 use crate::cluster::{Cluster, MemberStatus};
 use crate::node::ReplicaId;
 use serde::Deserialize;
@@ -16,9 +16,6 @@ struct MemberArguments {
     /// cannot hand over.
     #[serde(default)]
     force: bool,
-    /// Whether the client reads a removal's events. Releases up to 0.1.7 ignore it.
-    #[serde(default)]
-    progress: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,21 +36,21 @@ pub fn add(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 }
 
 /// Removes a member for good, or stops expecting a successor for one that is gone already.
-pub fn remove(request: &AdminRequest<'_>) -> HandlerResult {
-    let MemberArguments { member: wanted, force, progress } = request.arguments()?;
+pub fn remove(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
+    let MemberArguments { member: wanted, force } = request.arguments()?;
     let vacant = request.node.tree().vacancies();
 
     let (name, id) = match find_member(request) {
         Err(_) if vacant.contains(&wanted) => (wanted, None),
         found => found.map(|member| (member.name, Some(ReplicaId(member.id))))?,
     };
-    Removal::new(request, name, id, Succession::None, force).reply(progress)
+    Ok(Removal::new(request, name, id, Succession::None, force).reply())
 }
 
 /// Removes a member so that a new data directory can join under its name. Rejects this replica
 /// itself, and a reachable member unless `force` is set.
-pub fn replace(request: &AdminRequest<'_>) -> HandlerResult {
-    let MemberArguments { force, progress, .. } = request.arguments()?;
+pub fn replace(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
+    let MemberArguments { force, .. } = request.arguments()?;
     let MemberStatus { id, name, is_self, reachable, .. } = find_member(request)?;
     if is_self {
         return Err(AdminError::Refused(format!(
@@ -67,7 +64,7 @@ pub fn replace(request: &AdminRequest<'_>) -> HandlerResult {
         )));
     }
 
-    Removal::new(request, name, Some(ReplicaId(id)), Succession::Expected, force).reply(progress)
+    Ok(Removal::new(request, name, Some(ReplicaId(id)), Succession::Expected, force).reply())
 }
 
 pub fn transfer(request: &AdminRequest<'_>) -> Result<Value, AdminError> {

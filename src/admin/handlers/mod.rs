@@ -18,9 +18,9 @@ pub(crate) mod token;
 pub(crate) mod tree;
 pub(crate) mod verify;
 
+use crate::admin::Verb;
 use crate::admin::error::AdminError;
 use crate::admin::served_mounts::ServedMounts;
-use crate::admin::{TIMES, Verb, ZONE};
 use crate::backup::Backup;
 use crate::backup::access::{self, Action, NodeAction};
 use crate::backup::restore::{CallerTimes, Target};
@@ -77,6 +77,13 @@ impl fmt::Display for Caller<'_> {
     }
 }
 
+/// The arguments that a client adds to those of every backup request.
+#[derive(serde::Deserialize)]
+struct CallerClock {
+    times: CallerTimes,
+    zone: String,
+}
+
 /// Writes the body that follows a reply line.
 pub type BodyWriter = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()>>;
 
@@ -99,8 +106,8 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupVerify => return verify::verify(request).map(with_body),
         Verb::ExportZookeeper => return export::zookeeper(request).map(with_body),
         Verb::FollowCutOver => return cut_over::cut_over(request).map(with_body),
-        Verb::MemberRemove => return member::remove(request),
-        Verb::MemberReplace => return member::replace(request),
+        Verb::MemberRemove => return member::remove(request).map(with_body),
+        Verb::MemberReplace => return member::replace(request).map(with_body),
         Verb::TreeRestore => return tree::restore(request).map(with_body),
         Verb::TreeSave => return tree::save(request).map(with_body),
         Verb::BackupAccept => backup::accept(request),
@@ -219,21 +226,17 @@ impl AdminRequest<'_> {
         self.in_callers_zone(Target::resolve(text, &backup::catalog(self))?)
     }
 
-    /// Reads a target's time in the zone that the caller sent. Earlier releases send none, and
-    /// mean UTC.
+    /// Reads a target's time as the caller has read it, or else in the zone that the caller sent.
     fn in_callers_zone(&self, target: Target) -> Result<Target, AdminError> {
-        if let Some(times) = self.arguments.get(TIMES) {
-            let times: CallerTimes =
-                serde_json::from_value(times.clone()).map_err(AdminError::InvalidArguments)?;
-            if let Some(moment) = times.get(&target) {
-                return Ok(target.at(moment, &backup::catalog(self))?);
-            }
+        let CallerClock { times, zone } = self.arguments()?;
+        if let Some(moment) = times.get(&target) {
+            return Ok(target.at(moment, &backup::catalog(self))?);
         }
 
-        let zone = match self.arguments.get(ZONE).and_then(Value::as_str) {
-            Some(name) if target.written_time().is_some() => moment::zone_named(name)
+        let zone = match target.written_time() {
+            Some(_) => moment::zone_named(&zone)
                 .map_err(|error| format!("the daemon does not know your time zone: {error}"))?,
-            _ => TimeZone::UTC,
+            None => TimeZone::UTC,
         };
         let now = Timestamp::now().to_zoned(zone);
         Ok(target.in_zone(&now, &backup::catalog(self))?)

@@ -11,8 +11,7 @@ use std::sync::Arc;
 #[derive(Deserialize)]
 struct RebuildArguments {
     /// Whether to apply the changes. `false` is a dry run.
-    /// A client that sends `role` calls it `applies`, so that an earlier daemon refuses the
-    /// request.
+    /// A client of 0.1.9 that sends `role` calls it `applies`.
     #[serde(alias = "applies")]
     acts: bool,
     role: Option<Role>,
@@ -25,10 +24,8 @@ pub struct RebuildHeader {
     /// One message for each replica that could not be queried.
     pub silent: Vec<String>,
     /// What has failed besides the steps.
-    #[serde(default)]
     pub problems: Vec<String>,
     /// What the operator must know or do.
-    #[serde(default)]
     pub notes: Vec<String>,
 }
 

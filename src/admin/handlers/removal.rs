@@ -1,6 +1,6 @@
 //! Removes a member: hands its backups over, records the vacancies, and changes the membership.
 
-use super::{AdminError, AdminRequest, BodyWriter, HandlerResult, to_json};
+use super::{AdminError, AdminRequest, BodyWriter};
 use crate::backup::departure::{Departure, MovedNodes};
 use crate::backup::run::status::files::BackupDir;
 use crate::cluster::{Cluster, MemberStatus};
@@ -11,14 +11,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::io::Write;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a hand-over may take for a client that gets no progress. That client gives up after a
-/// minute, and must not report a failure of a removal that then succeeds.
-const SILENT_WAIT_MAX: Duration = Duration::from_secs(35);
 
-/// One line of JSON in the body of a reply, for a client that has asked for progress.
+/// One line of JSON in the body of a reply.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RemovalEvent {
@@ -68,23 +65,9 @@ impl Removal {
         Removal { node: request.node.clone(), name, id, succession, departure }
     }
 
-    /// Replies with the members, or with a body of [`RemovalEvent`]s.
-    pub fn reply(self, shows_progress: bool) -> HandlerResult {
-        if shows_progress {
-            let body: BodyWriter = Box::new(move |to| self.stream(to));
-            return Ok((Value::Null, Some(body)));
-        }
-
-        let began = Instant::now();
-        let outcome = self.run(&mut |_| match began.elapsed() < SILENT_WAIT_MAX {
-            true => Ok(()),
-            false => Err(AdminError::Refused(format!(
-                "{} is not removed yet, because it is still handing over its backups: run the \
-                 command again",
-                self.name
-            ))),
-        })?;
-        Ok((to_json(outcome.members)?, None))
+    /// Returns a reply whose body runs the removal, and consists of [`RemovalEvent`]s.
+    pub fn reply(self) -> (Value, BodyWriter) {
+        (Value::Null, Box::new(move |to| self.stream(to)))
     }
 
     fn stream(&self, to: &mut dyn Write) -> std::io::Result<()> {

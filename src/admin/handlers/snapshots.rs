@@ -65,8 +65,7 @@ pub fn find(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminErro
     Ok((Value::Null, Box::new(move |to| finder.send(to))))
 }
 
-/// Replies as `backup.read` does, with only the entries that a filter selects. It is a separate
-/// verb because an older daemon would ignore the filter.
+/// Replies as `backup.read` does, with only the entries that a filter selects.
 pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminError> {
     let SelectArguments { filter, with_data, details, holes } = request.arguments()?;
     let target = target(request)?;

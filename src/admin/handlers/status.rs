@@ -2,11 +2,11 @@
 
 use super::{AdminError, AdminRequest, to_json};
 use crate::cluster::Cluster;
-use crate::cluster::history::FullStatus;
+use crate::cluster::Status;
 use serde_json::Value;
 
 pub fn status(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
-    to_json(FullStatus::of(request.node))
+    to_json(Status::examine(request.node))
 }
 
 /// Returns whether this replica has a quorum. Unlike [`status`], remote hosts may ask for it.

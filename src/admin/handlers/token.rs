@@ -49,8 +49,8 @@ pub struct TokenRow {
     name: Option<String>,
     /// The expiry in cluster time, in nanoseconds since the epoch.
     expires: u64,
-    /// The same in RFC 3339. Older daemons do not send it.
-    expires_time: Option<String>,
+    /// The same in RFC 3339.
+    expires_time: String,
     /// The total number of hosts that may enroll.
     uses: u32,
     /// The number of uses that remain.
@@ -87,7 +87,7 @@ impl TokenRow {
             role: role.to_string(),
             name: token.terms.name.clone(),
             expires: token.expires,
-            expires_time: Some(moment::rfc_3339(token.expires)),
+            expires_time: moment::rfc_3339(token.expires),
             uses: token.terms.uses,
             left: token.left,
             mounts: token.admits,
@@ -125,8 +125,7 @@ pub fn issue(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(token.to_string())
 }
 
-/// Like [`issue`], with a scope. It is a request of its own, because an older daemon would ignore a
-/// further argument and issue an unrestricted token.
+/// Like [`issue`], with a scope.
 pub fn issue_scoped(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     issue_restricted(request, None)
 }

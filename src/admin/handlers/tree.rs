@@ -2,9 +2,9 @@
 
 use super::{AdminError, AdminRequest, BodyWriter, Caller};
 use crate::backup::access::Denial;
-use crate::cluster::graft::{Step, Summary};
-use crate::cluster::saved_tree::SavedTree;
-use crate::cluster::tree_restore::{TreePlace, TreeRestore};
+use crate::edits::graft::{Step, Summary};
+use crate::edits::saved_tree::SavedTree;
+use crate::edits::tree_restore::{TreePlace, TreeRestore};
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

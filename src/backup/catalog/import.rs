@@ -7,7 +7,6 @@ use crate::backup::catalog::sidecar::{CatalogRecords, Sidecar, parse};
 use crate::backup::catalog::vault::VaultKey;
 use crate::backup::file_id::FileId;
 use crate::backup::model::credentials::Credentials;
-use crate::backup::model::extra_fields::ExtraFields;
 use crate::backup::model::manifest::Manifest;
 use crate::cluster::Failure;
 use crate::error::Error;
@@ -55,14 +54,6 @@ impl TreeCatalog {
     ///
     /// Accepts records of this cluster, and of any cluster whose secret is in the keyring.
     pub fn recognise(&self, sidecars: &[Sidecar]) -> Result<RecoveredCatalog, Error> {
-        self.recognize_all(sidecars).map(|(recovered, _)| recovered)
-    }
-
-    /// Like [`TreeCatalog::recognise`]. Also returns the extra fields of each manifest, by name.
-    pub(crate) fn recognize_all(
-        &self,
-        sidecars: &[Sidecar],
-    ) -> Result<(RecoveredCatalog, BTreeMap<String, ExtraFields>), Error> {
         let mut keys: Vec<VaultKey> = self.vault.cluster_key()?.into_iter().collect();
         let sealed = || sidecars.iter().flat_map(|kept| &kept.sealed);
         keys.extend(sealed().filter_map(|sealed| self.vault.open_key(sealed)));
@@ -79,7 +70,6 @@ impl TreeCatalog {
             .cloned()
             .ok_or_else(|| Error::Backup(UNKNOWN_SECRET.into()))?;
         let mut newest = BTreeMap::<String, (u64, Manifest)>::new();
-        let mut extra_fields = BTreeMap::new();
         let mut forged = Vec::new();
         for (file, json) in sidecars.iter().flat_map(|kept| &kept.manifests) {
             let is_authentic = keys.iter().any(|key| key.has_signed(json.as_bytes()));
@@ -89,8 +79,6 @@ impl TreeCatalog {
                     if manifest.name() == name && manifest.repository == credentials.repository =>
                 {
                     if newest.get(name).is_none_or(|(other, _)| *other < changed) {
-                        let extra = ExtraFields::of(json.as_bytes(), &manifest);
-                        extra_fields.insert(name.to_owned(), extra);
                         newest.insert(name.to_owned(), (changed, manifest));
                     }
                 }
@@ -98,7 +86,7 @@ impl TreeCatalog {
             }
         }
         let manifests = newest.into_iter().map(|(name, (_, manifest))| (name, manifest)).collect();
-        Ok((RecoveredCatalog { credentials, manifests, forged }, extra_fields))
+        Ok(RecoveredCatalog { credentials, manifests, forged })
     }
 
     /// Returns the registered host that owns `repository`, if any.

@@ -20,7 +20,6 @@ pub use copy_policy::CopyPolicy;
 pub use import::RecoveredCatalog;
 
 use super::model::credentials::Credentials;
-use super::model::extra_fields::ExtraFields;
 use super::model::manifest::{Manifest, PruneRecord};
 use super::model::writer::shown_stream;
 use crate::cluster::{Cluster, Failure};
@@ -55,7 +54,7 @@ pub trait Catalog: Access + Send + Sync {
     /// Stores `credentials` unless the node already has some. Returns the credentials in effect.
     fn found(&self, host: &str, credentials: &[u8]) -> Result<Vec<u8>, Error>;
     /// Returns the names of the recorded snapshots, oldest first; see
-    /// [`crate::cluster::snapshots::in_order`].
+    /// [`crate::backup_api::snapshots::in_order`].
     fn snapshots(&self, host: &str) -> Result<Vec<String>, Error>;
     /// Returns the snapshot that the `backup` file reads as: the newest complete stream, or an
     /// incomplete one if there is no other. Returns `None` if the node has no stream.
@@ -211,49 +210,6 @@ impl TreeCatalog {
         }
     }
 
-    /// Like [`Catalog::amend`], for a change that may concern the extra fields too.
-    pub(crate) fn amend_stored(
-        &self,
-        host: &str,
-        snapshot: &str,
-        change: &dyn Fn(&mut Manifest, &mut ExtraFields),
-    ) -> Result<Manifest, Error> {
-        let attempt = "change a manifest in";
-        loop {
-            let tree = self.cluster.tree();
-            let (seen, json) = find_manifest(&tree, host, snapshot)?;
-            let directory = node_directory(&tree, host)?;
-            drop(tree);
-
-            let old = self.verify_manifest(snapshot, &json)?;
-            let old_extra = ExtraFields::of(&json, &old);
-            let mut new = old.clone();
-            let mut extra = old_extra.clone();
-            change(&mut new, &mut extra);
-            if new == old && extra == old_extra {
-                return Ok(new);
-            }
-
-            let command = Command::AmendSnapshot {
-                host: directory,
-                name: snapshot.as_bytes().into(),
-                seen,
-                manifest: self.vault.sign(&extra.to_json(&new))?.into(),
-                shows: match new.is_stream() && !new.is_whole() {
-                    true => self.latest_complete_stream(host, snapshot)?,
-                    false => None,
-                },
-            };
-            let session = self.cluster.wait_for_session().map_err(|f| failed(attempt, f))?;
-            match self.cluster.submit_and_wait(session, command) {
-                Ok(_) if new.is_whole() == old.is_whole() => return Ok(new),
-                Ok(_) => return self.update_latest_stream(host).map(|()| new),
-                Err(Failure::Refused(Refusal::AlreadyExists)) => {}
-                Err(failure) => return Err(failed(attempt, failure)),
-            }
-        }
-    }
-
     /// Parses a manifest after checking its signature and that it belongs to `snapshot`.
     fn verify_manifest(&self, snapshot: &str, manifest: &[u8]) -> Result<Manifest, Error> {
         self.vault.check_manifest(manifest)?;
@@ -372,7 +328,38 @@ impl Catalog for TreeCatalog {
         snapshot: &str,
         change: &dyn Fn(&mut Manifest),
     ) -> Result<Manifest, Error> {
-        self.amend_stored(host, snapshot, &|manifest, _| change(manifest))
+        let attempt = "change a manifest in";
+        loop {
+            let tree = self.cluster.tree();
+            let (seen, json) = find_manifest(&tree, host, snapshot)?;
+            let directory = node_directory(&tree, host)?;
+            drop(tree);
+
+            let old = self.verify_manifest(snapshot, &json)?;
+            let mut new = old.clone();
+            change(&mut new);
+            if new == old {
+                return Ok(new);
+            }
+
+            let command = Command::AmendSnapshot {
+                host: directory,
+                name: snapshot.as_bytes().into(),
+                seen,
+                manifest: self.vault.sign(&new.to_json())?.into(),
+                shows: match new.is_stream() && !new.is_whole() {
+                    true => self.latest_complete_stream(host, snapshot)?,
+                    false => None,
+                },
+            };
+            let session = self.cluster.wait_for_session().map_err(|f| failed(attempt, f))?;
+            match self.cluster.submit_and_wait(session, command) {
+                Ok(_) if new.is_whole() == old.is_whole() => return Ok(new),
+                Ok(_) => return self.update_latest_stream(host).map(|()| new),
+                Err(Failure::Refused(Refusal::AlreadyExists)) => {}
+                Err(failure) => return Err(failed(attempt, failure)),
+            }
+        }
     }
 
     fn show_newest(&self, host: &str) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! Remembers the order of long lists of snapshots. One backup asks for it dozens of times.
 
-use crate::cluster::snapshots::in_order;
+use crate::backup_api::snapshots::in_order;
 use crate::tree::{Ino, Tree, Zxid};
 use parking_lot::Mutex;
 use std::collections::VecDeque;

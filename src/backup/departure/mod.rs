@@ -24,7 +24,8 @@ use crate::cluster::{Cluster, MemberStatus};
 use crate::error::Error;
 use crate::tree::{Command, Ino, ReplicaId, Reply};
 use crate::util::threads::Shutdown;
-use crate::util::{escape, random, size};
+use crate::util::{escape, random};
+use bytesize::ByteSize;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -150,7 +151,7 @@ impl Departure {
     /// Describes the copying that is in progress.
     pub fn activity(&self) -> Option<String> {
         let activity = self.activity.lock().clone()?;
-        Some(format!("{activity}; {} so far", size::bytes(self.progress.read())))
+        Some(format!("{activity}; {} so far", ByteSize(self.progress.read())))
     }
 
     /// Makes [`Departure::hand_over`] fail soon. The files that it has copied stay.

@@ -176,10 +176,6 @@ impl SnapshotReader for CatchPanicsSnapshot {
         self.0.length(id)
     }
 
-    fn list_with_owner_names(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        catch_panic(|| self.0.list_with_owner_names(directory))
-    }
-
     fn origin(&self, snapshot: FileId) -> Result<Origin, Error> {
         catch_panic(|| self.0.origin(snapshot))
     }

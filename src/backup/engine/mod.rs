@@ -5,9 +5,6 @@
 
 pub(crate) mod catch_panics;
 
-#[doc(hidden)]
-pub use crate::compat::backup_engine::*;
-
 use super::file_id::{FileId, FileKind, RepositoryFile};
 use super::model::credentials::{Credentials, KeyFile};
 use super::model::entry::StoredEntry;
@@ -306,14 +303,7 @@ pub trait SnapshotReader: Send + Sync {
     /// Returns the length of a data blob in bytes, as far as it is known.
     fn length(&self, id: FileId) -> u64;
 
-    /// Like `list`, with the names of the owners attached to the entries, for keepfs's own use.
-    #[doc(hidden)]
-    fn list_with_owner_names(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        self.list(directory)
-    }
-
-    /// Returns what a snapshot records about its source, for keepfs's own use.
-    #[doc(hidden)]
+    /// Returns what a snapshot records about its source.
     fn origin(&self, _snapshot: FileId) -> Result<Origin, Error> {
         Ok(Origin::default())
     }

@@ -15,9 +15,7 @@ use crate::backup::catalog::{Catalog, NewSnapshot, RecordError, sidecar};
 use crate::backup::engine::{Archived, Engine, WriteObserver};
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::gc::references;
-use crate::backup::model::delivery::DeliveryFacts;
 use crate::backup::model::manifest::{Holder, Kind, Manifest, Packs, State, timestamp};
-use crate::backup::model::writer::Attribution;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::push::{PeerResult, Queue, Replication};
@@ -56,7 +54,6 @@ pub struct SnapshotCommit {
     node: String,
     started: Timestamp,
     pub repository: Arc<Repository>,
-    pub attribution: Attribution,
     began: Instant,
     placement: Placement,
     replication: Replication,
@@ -118,7 +115,6 @@ impl Committer {
             node: node.to_owned(),
             started,
             repository,
-            attribution: Attribution { attributed: true, ..Attribution::default() },
             began,
             placement,
             replication,
@@ -174,46 +170,70 @@ impl SnapshotCommit {
             copied.or_else(|error| repository.store.forget_pending(id).and(Err(error)))?;
         let (packs, files): (Vec<_>, Vec<_>) =
             added.into_iter().partition(|file| file.kind == FileKind::Pack);
-        let finished = Timestamp::now();
         let mut manifest = Manifest {
-            version: 1,
-            host: node,
-            repository: repository.id(),
-            snapshot: id,
-            kind: Kind::Full,
-            state: State::Complete,
-            reason: None,
-            warning: None,
-            expanded: None,
-            bytes: archived.bytes,
-            sha256,
-            started: timestamp(self.started),
-            finished: timestamp(finished),
-            finished_nanos: finished.subsec_nanosecond(),
             writer: peers.me().name,
             files,
             packs: Packs::of(&packs),
             needs,
             holders,
-            verified: None,
-            run: None,
-            strategy: None,
-            directory: false,
-            rebuilt: false,
-            wanted: None,
-            held: None,
-            going: None,
+            ..draft(node, repository.id(), archived, sha256, self.started)
         };
         let findings = describe(&mut manifest);
-        let delivery = gate::admit(&*catalog, &mut manifest, findings)
+        gate::admit(&*catalog, &mut manifest, findings)
             .or_else(|error| repository.store.forget_pending(id).and(Err(error)))?;
         manifest.want(placement.wanted);
         Point::SnapshotCopied.reach();
-        record(&*catalog, &repository, &manifest, self.attribution, delivery)?;
+        record(&*catalog, &repository, &manifest)?;
         Point::SnapshotRecorded.reach();
 
         Recorded::store_on_holders(&*catalog, &peers, &repository, &manifest, self.straggler)?;
         Ok(manifest)
+    }
+}
+
+/// Returns the manifest of a stream that ends now, without its writer, files and holders.
+fn draft(
+    node: String,
+    repository: FileId,
+    archived: &Archived,
+    sha256: FileId,
+    started: Timestamp,
+) -> Manifest {
+    let finished = Timestamp::now();
+    Manifest {
+        version: 1,
+        host: node,
+        repository,
+        snapshot: archived.id,
+        kind: Kind::Full,
+        state: State::Complete,
+        reason: None,
+        warning: None,
+        expanded: None,
+        bytes: archived.bytes,
+        sha256,
+        started: timestamp(started),
+        finished: timestamp(finished),
+        finished_nanos: finished.subsec_nanosecond(),
+        writer: String::new(),
+        files: Vec::new(),
+        packs: Packs::default(),
+        needs: None,
+        holders: Vec::new(),
+        verified: None,
+        run: None,
+        strategy: None,
+        directory: false,
+        rebuilt: false,
+        wanted: None,
+        held: None,
+        going: None,
+        attributed: true,
+        certificate: None,
+        shares_name: false,
+        delivery: None,
+        held_for: BTreeSet::new(),
+        unknown: serde_json::Map::new(),
     }
 }
 
@@ -254,7 +274,7 @@ impl Recorded {
             let peers = Arc::clone(peers);
             let answered = answered.clone();
             threads::spawn_child("backup record", move || {
-                // Releases up to 0.1.4 refuse this, and leave it to their reconciler.
+                // After a failure, the peer's reconciler does it.
                 if let Err(error) = peers.push(peer.id, &request, json.len() as u64, &mut &*json) {
                     log::info!("backup: {} stores the manifest later: {error}", peer.name);
                 }
@@ -340,13 +360,10 @@ fn record(
     catalog: &dyn Catalog,
     repository: &Repository,
     manifest: &Manifest,
-    attribution: Attribution,
-    delivery: Option<DeliveryFacts>,
 ) -> Result<(), Error> {
     let node = &manifest.host;
     let size = becomes_latest(catalog, manifest)?.then_some(manifest.bytes);
-    let json = attribution.to_json(manifest, delivery);
-    let snapshot = NewSnapshot { name: manifest.name(), size, manifest: json };
+    let snapshot = NewSnapshot { name: manifest.name(), size, manifest: manifest.to_json() };
     match catalog.record(node, snapshot) {
         Ok(()) => Ok(()),
         Err(RecordError::Never(error)) => {

@@ -21,7 +21,7 @@ use crate::backup::model::delivery::{Delivery, DeliveryFacts};
 use crate::backup::model::night::{self, ReadListing, Role};
 use crate::backup::model::shrinkage::{BYTES_MIN, has_shrunk, shrinkage};
 use crate::backup::model::walk_notes::Extent;
-use crate::cluster::delivered_files::SeenNames;
+use crate::backup_api::delivered_files::SeenNames;
 use jiff::{SignedDuration, Timestamp};
 
 /// This time up to the last good delivery includes each step of a daily routine.
@@ -76,7 +76,7 @@ impl<'a> NewDelivery<'a> {
         let oldest = unmatched(earlier).last();
         let matched_before = oldest.map_or(0, |it| it.delivery.finished.as_second());
 
-        let alone = new.facts.expect("a new delivery lists its files");
+        let alone = new.manifest.delivery.expect("a new delivery lists its files");
         let facts = DeliveryFacts {
             night_bytes,
             restored_bytes: Some(restored_bytes),
@@ -134,7 +134,7 @@ impl<'a> NewDelivery<'a> {
     /// no names, so any unknown job may be the one that has failed.
     fn before_inherited_failure(&self) -> Option<&'a Delivery> {
         let all = self.earlier;
-        let newest = all.iter().position(|it| it.facts.is_none())?;
+        let newest = all.iter().position(|it| it.facts().is_none())?;
 
         let count = last_day(all[newest..].iter()).len();
         let failed = (newest..newest + count).find(|at| !is_step(all, *at))?;
@@ -153,7 +153,7 @@ impl<'a> NewDelivery<'a> {
             before: night(smallest).min(largest),
             since: smallest.manifest.name(),
             // An earlier release has joined some steps into one delivery.
-            may_be_early: self.facts.files.are_appended() || smallest.facts.is_none(),
+            may_be_early: self.facts.files.are_appended() || smallest.facts().is_none(),
         })
     }
 
@@ -189,7 +189,7 @@ fn distinct_bytes(new: &Delivery, earlier: &[Delivery]) -> u64 {
 /// Returns the size to compare with `other`. An earlier release has recorded only the size of its
 /// archive, which for small files is many times that of their contents.
 fn comparable_size(file_bytes: u64, archive_bytes: u64, other: &Delivery) -> u64 {
-    if other.facts.is_some() { file_bytes } else { file_bytes.max(archive_bytes) }
+    if other.facts().is_some() { file_bytes } else { file_bytes.max(archive_bytes) }
 }
 
 /// A good delivery that is drastically larger than all good nights after its own, and than all good
@@ -203,13 +203,13 @@ struct Unmatched<'a> {
 /// Returns the unmatched deliveries. Both are ordered newest first. Of an earlier release, only the
 /// last good one counts: its prunes have left no record of the others' matches.
 fn unmatched(all: &[Delivery]) -> impl Iterator<Item = Unmatched<'_>> {
-    let newest = all.iter().find_map(|it| it.facts.as_ref());
+    let newest = all.iter().find_map(|it| it.facts());
     let from = newest.map_or(0, |it| it.matched_before);
-    let inherited = all.iter().position(|it| it.is_good() && it.facts.is_none());
+    let inherited = all.iter().position(|it| it.is_good() && it.facts().is_none());
 
     let open = all.iter().take_while(move |it| it.finished.as_second() >= from).enumerate();
     let open =
-        open.filter(move |(at, it)| it.is_good() && it.facts.is_some() || inherited == Some(*at));
+        open.filter(move |(at, it)| it.is_good() && it.facts().is_some() || inherited == Some(*at));
 
     open.filter_map(|(at, delivery)| {
         let later = &all[..at];
@@ -271,7 +271,7 @@ mod tests {
                     delivery.manifest.state = State::Suspect;
                     verdict = if is_early { '?' } else { '!' };
                 }
-                delivery.facts = Some(DeliveryFacts { is_early, ..new.facts });
+                delivery.manifest.delivery = Some(DeliveryFacts { is_early, ..new.facts });
             }
 
             verdicts.push(verdict);

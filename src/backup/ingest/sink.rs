@@ -11,7 +11,7 @@ use super::key_search::KeySearch;
 use super::stream_hash::StreamHash;
 use crate::backup::metrics::Metrics;
 use crate::backup::truncation::{Content, TruncationChecker};
-use crate::cluster::streams::{StoredStream, StreamDone, StreamSink};
+use crate::backup_api::streams::{StoredStream, StreamDone, StreamSink};
 use crate::error::Error;
 use crate::limits::DELIVERY_LIST_BYTES_MAX;
 use crate::util::threads;

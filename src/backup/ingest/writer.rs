@@ -2,7 +2,6 @@
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::writer::Attribution;
 use crate::error::Error;
 use crate::tree::{ObserverId, Tree};
 
@@ -65,10 +64,9 @@ impl Writer {
         let Standing::Other { node_has_tasks } = self.standing else { return Ok(false) };
 
         let mut is_in_use = node_has_tasks;
-        for (name, manifest) in newest_first(catalog, node)?.filter(|(_, it)| !it.is_outsider()) {
+        for (_, manifest) in newest_first(catalog, node)?.filter(|(_, it)| !it.is_outsider()) {
             if manifest.is_written_stream() {
-                let attribution = Attribution::of(&catalog.manifest(node, &name)?);
-                return Ok(!self.may_follow(&manifest, attribution));
+                return Ok(!self.may_follow(&manifest));
             }
             is_in_use = true;
         }
@@ -85,14 +83,11 @@ impl Writer {
         }
 
         let mut other = None;
-        for (name, manifest) in newest_first(catalog, node)? {
-            if !manifest.is_written_stream() || manifest.writer != self.name {
+        for (_, earlier) in newest_first(catalog, node)? {
+            if !earlier.is_written_stream() || earlier.writer != self.name {
                 continue;
             }
-            // A prune may have removed it meanwhile.
-            let Ok(json) = catalog.manifest(node, &name) else { continue };
 
-            let earlier = Attribution::of(&json);
             if earlier.certificate == self.certificate && (earlier.shares_name || other.is_none()) {
                 return Ok(earlier.shares_name);
             }
@@ -106,9 +101,9 @@ impl Writer {
     }
 
     /// Returns whether this writer may have written `last`, the node's newest own stream.
-    fn may_follow(&self, last: &Manifest, attribution: Attribution) -> bool {
+    fn may_follow(&self, last: &Manifest) -> bool {
         // An earlier release did not record who sent the stream. Its rebuild drops that, too.
-        let is_unknown = !attribution.attributed && !last.rebuilt && last.writer == last.receiver();
+        let is_unknown = !last.attributed && !last.rebuilt && last.writer == last.receiver();
         is_unknown || last.writer == self.name
     }
 }

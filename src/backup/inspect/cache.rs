@@ -1,6 +1,6 @@
 //! Shares reports between callers, and keeps answering while their source is slow or unreachable.
 
-use crate::cluster::backups::{BackupError, Report};
+use crate::backup_api::backups::{BackupError, Report};
 use crate::util::threads;
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;

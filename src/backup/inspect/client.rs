@@ -2,11 +2,11 @@
 
 use super::cache::ReportCache;
 use super::protocol::{NextChunk, Reply, Request, SERVICE};
-use crate::cluster::backups::{
+use crate::backup_api::backups::{
     Annotated, Annotation, BackupError, Backups, CompareQuery, Comparison, Content, Download,
     FilePage, NodeList, Report, RestoreDone, SnapshotList,
 };
-use crate::cluster::snapshots::Snapshot;
+use crate::backup_api::snapshots::Snapshot;
 use crate::peers::rpc::call::{Call, Dial, Json};
 use bincode::Decode;
 use bytes::{Buf, Bytes};
@@ -74,12 +74,7 @@ fn fetch_report<T: Annotated + Decode<()>>(
     let mut call = open(dial, request)?;
     let mut report: Report<T> = receive(&mut call)?;
 
-    let annotations: Vec<Annotation> = match call.receive() {
-        Ok(Json(annotations)) => annotations,
-        // An older replica closes the connection instead.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Vec::new(),
-        Err(error) => return Err(no_answer(error)),
-    };
+    let Json::<Vec<Annotation>>(annotations) = call.receive().map_err(no_answer)?;
     for (place, annotation) in report.state.annotations().zip(annotations) {
         *place = annotation;
     }

@@ -6,10 +6,10 @@ use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::read::browse::{Browser, file_type};
 use crate::backup::restore::{CompareEvent, Pair, compare};
-use crate::cluster::backups::{
+use crate::backup_api::backups::{
     BackupError, Change, ChangeKind, CompareQuery, Comparison, FileInfo, FilePage,
 };
-use crate::cluster::snapshots::{Listing, Snapshot, SnapshotEntry};
+use crate::backup_api::snapshots::{Listing, Snapshot, SnapshotEntry};
 use crate::error::Error;
 use crate::tree::Kind;
 use crate::util::escape;

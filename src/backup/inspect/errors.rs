@@ -1,7 +1,7 @@
 //! Builds the errors that the console shows.
 
 use crate::backup::error::error_text;
-use crate::cluster::backups::BackupError;
+use crate::backup_api::backups::BackupError;
 use crate::error::Error;
 use crate::util::escape;
 

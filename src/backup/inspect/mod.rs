@@ -22,12 +22,12 @@ pub(super) use server::register_service;
 
 use super::Backup;
 use super::run::status::files::BackupDir;
-use crate::cluster::backups::{
+use crate::backup_api::backups::{
     BackupError, Backups, CompareQuery, Comparison, Content, Download, FilePage, NodeList, Report,
     RestoreDone, SnapshotList,
 };
-use crate::cluster::snapshots::Snapshot;
-use crate::cluster::streams::RESTORE;
+use crate::backup_api::snapshots::Snapshot;
+use crate::backup_api::streams::RESTORE;
 use cache::ReportCache;
 use parking_lot::Mutex;
 use snapshots::Reporter;

@@ -10,7 +10,7 @@ use crate::backup::run::status::files::Node;
 use crate::backup::run::status::history::{TaskRecord, parse_time};
 use crate::backup::run::status::record::{KeyHolder, NodeRecord, Survey, TaskState};
 use crate::backup::strategy::task::Task;
-use crate::cluster::backups::{
+use crate::backup_api::backups::{
     NodeList, NodeReport, Outcome, Progress, RunSummary, SentSeparately, Source, TaskReport,
 };
 use crate::util::escape;

@@ -2,10 +2,10 @@
 //!
 //! A connection carries one request. The replica sends keep-alives until it has the result. After
 //! the result of a download, the observer asks for each chunk with [`NextChunk`]. A report is
-//! followed by the list of its annotations, which releases before 0.1.7 neither send nor read.
+//! followed by the list of its annotations.
 
-use crate::cluster::backups::{BackupError, CompareQuery, Content};
-use crate::cluster::snapshots::Snapshot;
+use crate::backup_api::backups::{BackupError, CompareQuery, Content};
+use crate::backup_api::snapshots::Snapshot;
 use crate::peers::rpc::call::Endpoint;
 use bincode::{Decode, Encode};
 use std::time::Duration;

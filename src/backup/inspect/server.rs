@@ -4,7 +4,7 @@ use super::protocol::{NextChunk, Reply, Request, SERVICE};
 use crate::backup::access::{Action, Caller, NodeAction};
 use crate::backup::run::requests::forwarded::RUN;
 use crate::backup::{Backup, keepalive};
-use crate::cluster::backups::{Annotated, BackupError, Backups, Content, Report};
+use crate::backup_api::backups::{Annotated, BackupError, Backups, Content, Report};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Json};
 use crate::util::threads;
@@ -93,7 +93,7 @@ fn answer_report<T: Annotated + Encode + Send>(
         Ok(report)
     })?;
 
-    // An older observer has already closed the connection.
+    // After a failure, the observer has already closed the connection.
     _ = call.send(&Json(annotations));
     Ok(())
 }

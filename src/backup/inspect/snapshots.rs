@@ -9,7 +9,7 @@ use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::run::status::history::{History, parse_time};
 use crate::backup::strategy::STREAM;
 use crate::backup::strategy::task::Task;
-use crate::cluster::backups::{
+use crate::backup_api::backups::{
     Annotation, BackupError, Outcome, Report, Retention, RunSummary, SentSeparately, SnapshotList,
     SnapshotReport, Source,
 };

@@ -7,7 +7,7 @@ use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::run::status::history::History;
 use crate::backup::run::status::record::OwnerView;
 use crate::backup::run::{RunReply, is_run_requested, select_tasks};
-use crate::cluster::backups::BackupError;
+use crate::backup_api::backups::BackupError;
 use crate::util::{escape, oneshot};
 use crossbeam_channel::RecvTimeoutError;
 use std::time::{Duration, Instant};
@@ -62,7 +62,7 @@ fn check(backup_dir: &BackupDir, node: &Node, strategy: &str) -> Result<(), Back
         return Err(BackupError::Unavailable(format!("the host of {name} is unavailable")));
     }
     let history = History::load(backup_dir, node);
-    // An older owner keeps an interrupted run as running until the next one starts.
+    // The history can still have a run whose daemon has died.
     let is_running = history.tasks.values().any(|record| record.is_running())
         && OwnerView::read(backup_dir, node, &history).report.activity.is_some();
     match is_running || is_run_requested(backup_dir, node) {

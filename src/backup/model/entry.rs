@@ -1,13 +1,17 @@
 //! The entries of a snapshot: files, directories and special files, with their metadata.
 
+use super::owner_names::OwnerNames;
 use crate::backup::file_id::FileId;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 /// The mode of a directory above the backed-up paths, for which none was saved.
 pub(crate) const ANCESTOR_MODE: u32 = 0o755;
 
 /// The metadata of one entry.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The file name, which need not be UTF-8.
     pub name: Vec<u8>,
@@ -16,6 +20,7 @@ pub struct Entry {
     pub mode: Option<u32>,
     /// The uid and gid.
     pub owner: Option<(u32, u32)>,
+    pub owner_names: OwnerNames,
     /// The modification time, as seconds since the epoch and nanoseconds.
     pub modified: Option<(i64, u32)>,
     /// A file's size in bytes.
@@ -50,6 +55,7 @@ impl Entry {
             kind: EntryKind::Directory,
             mode: None,
             owner: None,
+            owner_names: OwnerNames::default(),
             modified: None,
             size: 0,
             shared: None,
@@ -57,10 +63,38 @@ impl Entry {
         }
     }
 
+    /// Returns a copy for a receiver that has not asked for the names of the owners.
+    pub(crate) fn without_owner_names(&self) -> Entry {
+        Entry { owner_names: OwnerNames::default(), ..self.clone() }
+    }
+
     pub fn is_directory(&self) -> bool {
         self.kind == EntryKind::Directory
     }
 }
+
+impl Encode for Entry {
+    fn encode<E: Encoder>(&self, to: &mut E) -> Result<(), EncodeError> {
+        let Entry { name, kind, mode, owner, owner_names, modified, size, shared, attributes } =
+            self;
+        let real = attributes.iter().map(|(name, value)| (name.as_str(), value.as_slice()));
+        let attributes = Vec::from_iter(real.chain(owner_names.as_attributes()));
+
+        (name, kind, mode, owner, modified, size, shared, attributes).encode(to)
+    }
+}
+
+impl<Context> Decode<Context> for Entry {
+    fn decode<D: Decoder<Context = Context>>(from: &mut D) -> Result<Entry, DecodeError> {
+        let (name, kind, mode, owner, modified, size, shared, mut attributes) =
+            Decode::decode(from)?;
+        let owner_names = OwnerNames::take_from(&mut attributes);
+
+        Ok(Entry { name, kind, mode, owner, owner_names, modified, size, shared, attributes })
+    }
+}
+
+bincode::impl_borrow_decode!(Entry);
 
 /// Returns whether `name` is a valid file name.
 ///

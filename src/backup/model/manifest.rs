@@ -2,17 +2,22 @@
 //!
 //! A manifest is the content of `/backup/node/NAME/snapshots/SNAPSHOT`.
 
+use super::delivery_facts::DeliveryFacts;
 use super::stored_text::Marker;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{RESTIC, STREAM};
-use crate::cluster::snapshots::directory_name;
+use crate::backup_api::snapshots::directory_name;
 use crate::error::Error;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 
 /// The catalog's record of one snapshot.
 ///
 /// Users, scripts and all later versions read this format: add fields, never change them.
+/// Releases up to 0.1.7 have dropped the fields that they did not know from the manifests that they
+/// amended, so the absence of a field must lead to keeping more.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The format version, currently 1.
@@ -48,7 +53,8 @@ pub struct Manifest {
     /// lost.
     #[serde(default)]
     pub finished_nanos: i32,
-    /// The host from which the data came. Earlier releases recorded the replica that received it.
+    /// The host from which the data came. Unless it is `attributed`, it can be the replica that
+    /// received the data.
     pub writer: String,
     /// The snapshot file and the indexes that this backup added. The packs are found through the
     /// repository's indexes.
@@ -86,6 +92,32 @@ pub struct Manifest {
     /// The mark for deletion. The snapshot is forgotten when the grace period has passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub going: Option<Note>,
+    /// Whether `writer` is the host that the data came from. Releases up to 0.1.3 do not record it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub attributed: bool,
+    /// The number of the writer's certificate, if that is an observer. Releases up to 0.1.8 do not
+    /// record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<u64>,
+    /// Whether another host writes the node's streams under the same name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_name: bool,
+    /// The files of a `backup` directory. Releases up to 0.1.7 do not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) delivery: Option<DeliveryFacts>,
+    /// See [`Manifest::held_for`]. It is empty if that is only the snapshot itself.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) held_for: BTreeSet<String>,
+    /// The fields of a later release, which every change of the manifest carries over unread.
+    #[serde(flatten, deserialize_with = "without_signature")]
+    pub(crate) unknown: Map<String, Value>,
+}
+
+/// Reads the unknown fields. The signature is not among them, because each signing appends it anew.
+fn without_signature<'de, D: Deserializer<'de>>(from: D) -> Result<Map<String, Value>, D::Error> {
+    let mut fields = Map::deserialize(from)?;
+    fields.remove("signature");
+    Ok(fields)
 }
 
 /// The time and author of a hold, deletion mark or prune.
@@ -240,7 +272,7 @@ pub struct Holder {
 }
 
 /// Serializes a record in the exact form that is signed.
-pub(super) fn to_json(record: &impl Serialize) -> Vec<u8> {
+fn to_json(record: &impl Serialize) -> Vec<u8> {
     let mut json = serde_json::to_vec_pretty(record).expect("a record is plain data");
     json.push(b'\n');
     json
@@ -334,6 +366,21 @@ impl Manifest {
         }
     }
 
+    /// Returns the snapshots whose holds keep this one. Release 0.1.8 has ended holds
+    /// without removing the field.
+    pub(crate) fn held_for(&self) -> BTreeSet<String> {
+        match self.held {
+            None => BTreeSet::new(),
+            Some(_) if self.held_for.is_empty() => BTreeSet::from([self.name()]),
+            Some(_) => self.held_for.clone(),
+        }
+    }
+
+    pub(crate) fn set_held_for(&mut self, names: BTreeSet<String>) {
+        let is_only_own = names.iter().all(|it| *it == self.name());
+        self.held_for = if is_only_own { BTreeSet::new() } else { names };
+    }
+
     /// Returns whether an operator has marked the snapshot for deletion.
     pub(crate) fn is_forgotten(&self) -> bool {
         self.going.as_ref().is_some_and(|note| Marker::FORGOTTEN.is_set(&note.by))
@@ -350,7 +397,7 @@ impl Manifest {
     }
 
     /// Returns the snapshot's *series*, the group in which newer snapshots supersede older ones. It
-    /// is a [`Task::id`], or `stream`.
+    /// is a `Task::id`, or `stream`.
     pub fn series(&self) -> String {
         match (&self.run, &self.strategy) {
             (Some(run), _) => format!("{} {}", run.strategy, run.paths.join(" ")),
@@ -360,11 +407,6 @@ impl Manifest {
     }
 
     /// Returns whether `task` made the snapshot, or manages it for an external writer.
-    pub fn is_of(&self, task: &crate::backup::strategy::Task) -> bool {
-        self.is_made_by(&task.to_complete())
-    }
-
-    /// Like [`Manifest::is_of`], for the type of task that keepfs itself uses.
     pub(crate) fn is_made_by(&self, task: &Task) -> bool {
         match (task.is_of_streams(), &*task.name) {
             (false, _) => self.series() == task.id(),

@@ -2,13 +2,15 @@
 
 pub mod credentials;
 pub(crate) mod delivery;
+mod delivery_facts;
 pub mod entry;
-pub(crate) mod extra_fields;
 pub(crate) mod identity;
 pub mod manifest;
+#[cfg(test)]
+mod manifest_tests;
 pub(crate) mod night;
 pub(crate) mod origin;
-pub(crate) mod owner_names;
+pub mod owner_names;
 pub mod progress;
 pub(crate) mod rank;
 pub(crate) mod shrinkage;

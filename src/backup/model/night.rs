@@ -6,7 +6,7 @@
 //! copies would come back beside the newer files.
 
 use super::delivery::Delivery;
-use crate::cluster::delivered_files::{DeliveredFiles, NameHash, SeenNames};
+use crate::backup_api::delivered_files::{DeliveredFiles, NameHash, SeenNames};
 use std::collections::BTreeSet;
 
 /// The names of all files of a delivery.

@@ -5,7 +5,6 @@ use super::walk_rules::WalkRules;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use parking_lot::{Mutex, MutexGuard};
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,8 +22,7 @@ pub struct ProgressTracker {
     notes: Mutex<Notes>,
     key_file: Mutex<Option<PathBuf>>,
     walk_rules: Mutex<Arc<WalkRules>>,
-    /// Only read from, so the tracker stays unwind-safe, as it was released.
-    cluster: AssertUnwindSafe<Mutex<Option<Arc<dyn Cluster>>>>,
+    cluster: Mutex<Option<Arc<dyn Cluster>>>,
     stopped: AtomicBool,
     stop_reasons: Mutex<StopReasons>,
 }

@@ -1,7 +1,7 @@
 //! The thresholds beyond which a source counts as drastically smaller.
 
 use super::walk_notes::Extent;
-use crate::util::size::bytes;
+use bytesize::ByteSize;
 
 /// A source has shrunk drastically if less than `1 / SHRINK_FACTOR` of it is left.
 pub(crate) const SHRINK_FACTOR: u64 = 5;
@@ -17,7 +17,7 @@ const ACCEPTED_FACTOR: u64 = 3;
 /// Describes the change if a source has become drastically smaller.
 pub(crate) fn shrinkage(before: Extent, now: Extent) -> Option<String> {
     if has_shrunk(before.bytes, now.bytes) {
-        Some(format!("{} to {}", bytes(before.bytes), bytes(now.bytes)))
+        Some(format!("{} to {}", ByteSize(before.bytes), ByteSize(now.bytes)))
     } else if before.entries >= ENTRIES_MIN
         && now.entries < before.entries / SHRINK_FACTOR
         && now.bytes < before.bytes / 2

@@ -1,9 +1,8 @@
 //! The one decoder of backup state that is stored as text.
 //!
 //! Releases before feature level 4 kept some state only in the wording of their reports. Those
-//! reports are still in users' trees, and older replicas write them during an upgrade. A manifest
-//! also has markers in its text fields, which all releases read. Add none: a new fact is an
-//! [extra field](super::extra_fields).
+//! reports are still in users' trees. A manifest also has markers in its text fields. Add none: a
+//! new fact is a field of its own.
 //!
 //! Every string here is part of the storage format. Do not reword it.
 
@@ -127,8 +126,6 @@ impl Rejection {
 /// A node's `status`, as an older release wrote it.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct OldStatus {
-    /// Whether that release exited with 0 for this text.
-    pub is_healthy: bool,
     /// The current step of the run or prune in progress.
     pub activity: Option<String>,
     pub key: Option<String>,
@@ -154,8 +151,6 @@ impl OldStatus {
         let fields = report_fields(text);
         let field = |of: &Value, key: &str| of[key].as_str().map(str::to_owned);
         let state = fields["state"].as_str().unwrap_or_default();
-        let has_good_state =
-            ["ok", "idle", "running", "paused"].iter().any(|start| state.starts_with(start));
 
         let task = |section: &Value| {
             let failed = section["failed"].as_str().and_then(|text| text.split_once(": "));
@@ -164,7 +159,6 @@ impl OldStatus {
             Some((field(section, "task")?, OldTask { next_due, failure }))
         };
         OldStatus {
-            is_healthy: has_good_state && fields["alarm"].is_null(),
             activity: state.strip_prefix("running: ").map(str::to_owned),
             key: field(&fields, "key"),
             tasks: fields["tasks"].as_array().into_iter().flatten().filter_map(task).collect(),

@@ -11,20 +11,19 @@ macro_rules! old_file {
 }
 
 #[test]
-fn an_old_status_gives_its_exit_code_activity_and_tasks() {
+fn an_old_status_gives_its_activity_and_tasks() {
     let ok = OldStatus::decode(old_file!("status-ok"));
     let next_due = Some("2026-12-29 23:05 UTC".to_owned());
-    assert!(ok.is_healthy && ok.activity.is_none());
+    assert!(ok.activity.is_none());
     assert_eq!(ok.tasks["full /run/src"], OldTask { next_due, failure: None });
 
     let failed = OldStatus::decode(old_file!("status-failed"));
     let failure = failed.tasks["full /run/src"].failure.as_ref().unwrap();
-    assert!(!failed.is_healthy && failure.why.starts_with("the source has shrunk"));
+    assert!(failure.why.starts_with("the source has shrunk"));
     assert_eq!(failure.at, "2026-12-28T23:05:19Z");
 
     let alarmed = OldStatus::decode(old_file!("status-running"));
     assert_eq!(alarmed.activity.as_deref(), Some("storing what `sleep 30` prints"));
-    assert!(!alarmed.is_healthy && !OldStatus::decode("").is_healthy);
 }
 
 #[test]

@@ -3,49 +3,11 @@
 //! Any host can write a stream to any node. A stream from a host that the node does not belong to
 //! is an *outsider's*. It has a series of its own, and is read only when it is named.
 
-use super::delivery::DeliveryFacts;
-use super::manifest::{Manifest, to_json};
-use serde::{Deserialize, Serialize};
+use super::manifest::Manifest;
 
 /// Starts the series of an outsider, whose name follows. No task's series has this form: those
 /// contain a space.
 const OUTSIDER_PREFIX: &str = "stream@";
-
-/// The [extra fields](super::extra_fields) of a stored manifest that this release reads.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct Attribution {
-    /// Whether `writer` is the host that the data came from. Earlier releases recorded the replica
-    /// that received it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub attributed: bool,
-    /// The number of the writer's certificate, if that is an observer. Releases up to 0.1.8 do not
-    /// record it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificate: Option<u64>,
-    /// Whether another host writes the node's streams under the same name.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shares_name: bool,
-}
-
-impl Attribution {
-    pub fn of(manifest: &[u8]) -> Attribution {
-        serde_json::from_slice(manifest).unwrap_or_default()
-    }
-
-    /// Serializes `manifest` with this field and those of a `delivery`, in the form that is signed.
-    pub fn to_json(self, manifest: &Manifest, delivery: Option<DeliveryFacts>) -> Vec<u8> {
-        #[derive(Serialize)]
-        struct Stored<'a> {
-            #[serde(flatten)]
-            manifest: &'a Manifest,
-            #[serde(flatten)]
-            attribution: Attribution,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            delivery: Option<DeliveryFacts>,
-        }
-        to_json(&Stored { manifest, attribution: self, delivery })
-    }
-}
 
 /// Returns whether `series` is that of an outsider.
 pub(crate) fn is_outsider_series(series: &str) -> bool {

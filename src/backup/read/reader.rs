@@ -9,7 +9,7 @@ use crate::backup::file_id::FileId;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repositories;
-use crate::cluster::streams::{StreamDone, StreamSource};
+use crate::backup_api::streams::{StreamDone, StreamSource};
 use crate::error::Error;
 use crate::limits::BACKUP_WINDOW_BYTES;
 use crate::util::escape;

@@ -14,8 +14,8 @@ use crate::backup::repair::rebuild::{Action, FoundRepository, Rebuilder, Step};
 use crate::backup::repository::Repository;
 use crate::backup::run::status::history::{HISTORY, History};
 use crate::backup::run::status::pause;
-use crate::cluster::graft::explain;
-use crate::cluster::tree_recovery::put_file;
+use crate::edits::graft::explain;
+use crate::edits::tree_recovery::put_file;
 use crate::error::Error;
 use crate::tree::{Ino, LOST_HISTORY};
 use crate::util::escape;
@@ -84,10 +84,7 @@ impl CatalogUpdate<'_> {
         for (name, version) in self.catalog.originals(node, &|_, _| true)?.versions {
             let is_changed = found.versions.get(&name).is_some_and(|stored| *stored > version);
             if let Some(later) = imported.manifests.get(&name).filter(|_| is_changed) {
-                self.catalog.amend_stored(node, &name, &|manifest, extra| {
-                    manifest.clone_from(later);
-                    extra.clone_from(&found.extra_fields[&name]);
-                })?;
+                self.catalog.amend(node, &name, &|manifest| manifest.clone_from(later))?;
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! A mount must not block, so each writer and reader has a thread that sends its requests in order.
 
 use super::{Reply, Request, SERVICE};
-use crate::cluster::streams::{StoredStream, StreamDone, StreamSink, StreamSource};
+use crate::backup_api::streams::{StoredStream, StreamDone, StreamSink, StreamSource};
 use crate::peers::rpc::call::{Call, Dial};
 use crate::util::threads::{self, Shutdown};
 use crossbeam_channel::{RecvTimeoutError, Sender, unbounded};

@@ -16,8 +16,8 @@ mod server;
 pub use client::Remote;
 pub(super) use server::register_service;
 
-use crate::cluster::snapshots::{DirectoryId, Snapshot, SnapshotEntry};
-use crate::cluster::streams::StoredStream;
+use crate::backup_api::snapshots::{DirectoryId, Snapshot, SnapshotEntry};
+use crate::backup_api::streams::StoredStream;
 use crate::peers::rpc::call::Endpoint;
 use bincode::{Decode, Encode};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::backup::engine::{Engine, StreamReader};
 use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repository;
-use crate::cluster::saved_tree::SavedTree;
+use crate::edits::saved_tree::SavedTree;
 use crate::error::Error;
 use crate::limits::BACKUP_WINDOW_BYTES;
 use crate::tree::{Ino, TREE_NODE, Tree};

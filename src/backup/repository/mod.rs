@@ -275,8 +275,9 @@ impl Repository {
     pub(super) fn push_repacked(&self, peer: &Peer, pack: FileId) -> Result<(), Error> {
         let (content, length) = self.store.open_file(FileKind::Pack, pack)?;
         let mut content = Throttled { data: content, throttle: self.store.pace() };
+        let name = PeerRequest::Repacked { repository: self.id(), pack };
         self.peers
-            .push_repacked(peer.id, self.id(), pack, length, &mut content)
+            .push(peer.id, &name, length, &mut content)
             .map_err(Error::network("copy a backup to", &peer.name))?;
         self.metrics.add_pushed(length);
         Ok(())

@@ -339,14 +339,13 @@ impl Pusher {
         }
     }
 
-    /// Pushes one file. A prune's pack may use the peer's disk reserve; a peer of an earlier
-    /// release receives it as an ordinary pack.
+    /// Pushes one file. A prune's pack may use the peer's disk reserve.
     fn push(&self, (kind, id): FileKey) -> Result<(), Error> {
         let is_repacked = kind == FileKind::Pack && self.queue.state.lock().is_for_prune;
-        if is_repacked && self.repository.push_repacked(&self.peer, id).is_ok() {
-            return Ok(());
+        match is_repacked {
+            true => self.repository.push_repacked(&self.peer, id),
+            false => self.repository.push(&self.peer, (kind, id)),
         }
-        self.repository.push(&self.peer, (kind, id))
     }
 
     /// Retries [`Pusher::complete`] after network errors, so that one dropped connection does not

@@ -25,7 +25,7 @@ struct Nodes {
     collecting: BTreeSet<String>,
     /// The nodes that are being pruned.
     pruning: BTreeSet<String>,
-    /// The node of each [`GcPause`].
+    /// The node of each `GcPause`, which only tests take.
     paused: Vec<String>,
 }
 
@@ -36,6 +36,7 @@ pub struct GcGuard<'a>(&'a WriteLocks, &'a str);
 pub(crate) struct PruneGuard<'a>(&'a WriteLocks, &'a str);
 
 /// Keeps garbage collection away from one node until it is dropped. Writers are not affected.
+#[cfg(feature = "testing")]
 pub(crate) struct GcPause<'a>(&'a WriteLocks, &'a str);
 
 impl WriteLocks {
@@ -86,6 +87,7 @@ impl WriteLocks {
     }
 
     /// Waits for the node's running garbage collection, and lets no other start.
+    #[cfg(feature = "testing")]
     pub(crate) fn pause_gc<'a>(&'a self, node: &'a str) -> GcPause<'a> {
         self.nodes.lock().paused.push(node.to_owned());
         self.wait_for_gc(node);
@@ -131,6 +133,7 @@ impl Drop for PruneGuard<'_> {
     }
 }
 
+#[cfg(feature = "testing")]
 impl Drop for GcPause<'_> {
     fn drop(&mut self) {
         let paused = &mut self.0.nodes.lock().paused;

@@ -14,9 +14,6 @@ mod request;
 mod routes;
 mod uploads;
 
-#[doc(hidden)]
-pub use crate::compat::backup_rest::*;
-
 use super::Backup;
 use crate::error::Error;
 use crate::http::{Certificate, Limits, Server, blocking};

@@ -145,12 +145,13 @@ impl RestHandler {
                         read.map_err(Error::network("read a lock of", path[0]))?;
                         repository
                             .store
-                            .lock(id, &content)
+                            .restic_locks()
+                            .create(id, &content)
                             .map_err(RequestError::from_validation)?;
                         text(StatusCode::OK, "locked")
                     }
                     ("DELETE", Resource::Lock) => {
-                        repository.store.unlock(id)?;
+                        repository.store.restic_locks().remove(id)?;
                         text(StatusCode::OK, "unlocked")
                     }
                     ("POST", Resource::File(kind)) => {
@@ -183,7 +184,8 @@ impl RestHandler {
                 keys.map(|(id, content)| listed(id, content.len() as u64)).collect()
             }
             Resource::Lock => {
-                store.locks()?.into_iter().map(|(id, size)| listed(id, size)).collect()
+                let locks = store.restic_locks().list()?;
+                locks.into_iter().map(|(id, size)| listed(id, size)).collect()
             }
             Resource::File(kind) => {
                 let files = match kind {
@@ -237,7 +239,9 @@ fn get(
                 None => Ok(text(StatusCode::NOT_FOUND, "no such key")),
             }
         }
-        Resource::Lock => content_response(request, Cursor::new(repository.store.read_lock(id)?)),
+        Resource::Lock => {
+            content_response(request, Cursor::new(repository.store.restic_locks().read(id)?))
+        }
         Resource::File(kind) => {
             if !repository.store.has(*kind, id) {
                 // Try to fetch it from a peer. If that fails, opening it reports the error.

@@ -2,7 +2,7 @@
 
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::entry::{Entry, StoredEntry};
-pub(crate) use crate::cluster::backups::ChangeKind;
+pub(crate) use crate::backup_api::backups::ChangeKind;
 use crate::error::Error;
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Difference {
 pub(crate) enum CompareEvent {
     /// The following differences first appear in this snapshot.
     Snapshot(String),
-    Difference(Difference),
+    Difference(Box<Difference>),
     /// One more directory was read.
     Progress,
     /// A snapshot or directory cannot be read, so the result is incomplete.
@@ -71,8 +71,9 @@ pub(crate) fn compare(
     let mut pending = vec![(path, entries)];
     while let Some((path, entries)) = pending.pop() {
         if let Some((kind, entry)) = classify(&entries) {
-            let (path, entry) = (path.as_os_str().as_bytes().to_vec(), entry.clone());
-            report(CompareEvent::Difference(Difference { kind, path, entry }))?;
+            let path = path.as_os_str().as_bytes().to_vec();
+            let entry = entry.without_owner_names();
+            report(CompareEvent::Difference(Box::new(Difference { kind, path, entry })))?;
         }
         let directory = |found: Option<StoredEntry>| found.filter(|it| it.entry.is_directory());
         let (old, new) = (directory(entries.old), directory(entries.new));

@@ -4,7 +4,7 @@ use super::target::descend;
 use crate::backup::engine::{FILES, SnapshotReader};
 use crate::backup::model::delivery::Delivery;
 use crate::backup::model::night::Listing;
-use crate::cluster::delivered_files::NameHash;
+use crate::backup_api::delivered_files::NameHash;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

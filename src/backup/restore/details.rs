@@ -4,19 +4,16 @@
 use super::frames::Frame;
 use super::search::Source;
 use super::{Depth, OpenedTarget, Target};
-use crate::backup::catalog::Catalog;
 use crate::backup::engine::SnapshotReader;
-use crate::backup::file_id::FileId;
-use crate::backup::model::entry::{Entry, StoredEntry};
+use crate::backup::model::entry::Entry;
 use crate::backup::model::origin::{Origin, Scope};
-use crate::backup::model::writer::Attribution;
 use crate::backup::strategy::RESTIC;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// The details that a request asks for. A daemon of an earlier release sends none.
+/// The details that a request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Wanted {
@@ -43,7 +40,6 @@ pub(crate) struct SavedFiles {
     pub snapshot: String,
     pub host: SourceHost,
     /// The number of the writer's certificate, if the snapshot records it.
-    #[serde(default)]
     pub certificate: Option<u64>,
     /// The saved paths, which may have wildcards.
     pub paths: Vec<PathBuf>,
@@ -60,7 +56,7 @@ pub(crate) enum SourceHost {
     Named(String),
     /// The host name that restic has stated.
     Hostname(String),
-    /// An earlier release has recorded only the replica that received the snapshot.
+    /// The manifest records only the replica that received the snapshot.
     Unrecorded { writer: String },
 }
 
@@ -69,12 +65,11 @@ impl Details {
     pub(super) fn new(
         target: &Target,
         sources: &[&Source],
-        catalog: &dyn Catalog,
         reader: &dyn SnapshotReader,
     ) -> Result<Details, Error> {
         let is_dump = |it: &&Source| target.file_path().is_none() && it.manifest.is_one_file();
         let trees: Vec<&Source> = sources.iter().copied().filter(|it| !is_dump(it)).collect();
-        let sources = trees.iter().map(|it| SavedFiles::new(&target.node, it, catalog, reader));
+        let sources = trees.iter().map(|it| SavedFiles::new(it, reader));
         let sources = sources.collect::<Result<_, _>>()?;
 
         let mut parents = Vec::new();
@@ -110,20 +105,14 @@ impl Details {
 }
 
 impl SavedFiles {
-    fn new(
-        node: &str,
-        source: &Source,
-        catalog: &dyn Catalog,
-        reader: &dyn SnapshotReader,
-    ) -> Result<SavedFiles, Error> {
+    fn new(source: &Source, reader: &dyn SnapshotReader) -> Result<SavedFiles, Error> {
         let Source { name, manifest, .. } = source;
-        let attribution = Attribution::of(&catalog.manifest(node, name)?);
         let Origin { hostname, scope } = reader.origin(manifest.snapshot)?;
         let is_of_restic = manifest.run.as_ref().is_some_and(|run| run.strategy == RESTIC);
 
         let host = if is_of_restic {
             SourceHost::Hostname(hostname)
-        } else if attribution.attributed {
+        } else if manifest.attributed {
             SourceHost::Named(manifest.writer.clone())
         } else {
             SourceHost::Unrecorded { writer: manifest.writer.clone() }
@@ -137,50 +126,10 @@ impl SavedFiles {
         Ok(SavedFiles {
             snapshot: name.clone(),
             host,
-            certificate: attribution.certificate,
+            certificate: manifest.certificate,
             paths,
             scope,
             flaw,
         })
-    }
-}
-
-/// A reader whose entries carry the names of their owners.
-pub(super) struct WithOwnerNames(pub Box<dyn SnapshotReader>);
-
-impl WithOwnerNames {
-    /// Reads the target's entry in `source` again, with the names.
-    pub fn add_to(&self, source: &mut Source, target: &Target) -> Result<(), Error> {
-        let root = self.root_of(source.manifest.snapshot)?;
-        if let Some(found) = target.locate(self, root, &source.manifest)? {
-            source.found = found;
-        }
-        Ok(())
-    }
-}
-
-impl SnapshotReader for WithOwnerNames {
-    fn root(&self) -> StoredEntry {
-        self.0.root()
-    }
-
-    fn root_of(&self, snapshot: FileId) -> Result<StoredEntry, Error> {
-        self.0.root_of(snapshot)
-    }
-
-    fn list(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        self.0.list_with_owner_names(directory)
-    }
-
-    fn piece(&self, id: FileId) -> Result<Vec<u8>, Error> {
-        self.0.piece(id)
-    }
-
-    fn length(&self, id: FileId) -> u64 {
-        self.0.length(id)
-    }
-
-    fn origin(&self, snapshot: FileId) -> Result<Origin, Error> {
-        self.0.origin(snapshot)
     }
 }

@@ -6,10 +6,8 @@
 
 use super::destination::{self, LOST_AND_FOUND, open_directory};
 use super::overwrite::Action;
-use super::owners::Owners;
 use super::restorer::{
-    Digests, LinkSource, Placement, Restore, RestoreOptions, Restored, Restorer, component,
-    first_entry,
+    Digests, LinkSource, Placement, Restore, Restored, Restorer, component, first_entry,
 };
 use super::sparse_writer::digest_on_disk;
 use super::staged::{ITSELF, Staged};
@@ -31,12 +29,13 @@ use std::rc::Rc;
 /// # Errors
 /// Fails if the restore cannot continue. Problems with single entries are listed in
 /// [`Restored::missing`] instead.
+#[cfg(feature = "testing")]
 pub fn restore(
     from: &mut dyn Read,
     to: &Path,
-    options: &RestoreOptions<'_>,
+    options: &super::RestoreOptions<'_>,
 ) -> Result<Restored, Error> {
-    let owners = &mut Owners::default();
+    let owners = &mut super::owners::Owners::default();
     Restore { options, owners, is_dry_run: false, report: &mut |_, _| () }.fresh(from, to)
 }
 

@@ -157,7 +157,8 @@ impl SnapshotReader for MergedReader {
 fn separate_versions(found: &mut StoredEntry) {
     let StoredEntry { entry, pieces, .. } = found;
     if let Some((device, inode)) = entry.shared {
-        let version = (device, &entry.kind, entry.mode, entry.owner, &entry.attributes);
+        let owner = (entry.owner, &entry.owner_names);
+        let version = (device, &entry.kind, entry.mode, owner, &entry.attributes);
         let mut bytes = format!("{version:?}").into_bytes();
         bytes.extend(pieces.iter().flat_map(|piece| piece.0));
         let hash = FileId::of(&bytes).0;

@@ -60,10 +60,8 @@ pub(crate) use select::{RestoreFilter, SelectedTarget};
 pub(crate) use target::descend;
 pub(crate) use target_time::CallerTimes;
 
-#[doc(hidden)]
-pub use crate::compat::backup_restore::*;
-
 pub use frames::{Frame, receive};
+#[cfg(feature = "testing")]
 pub use fresh::restore;
 pub(crate) use plan::{Output, Provenance};
 pub use restorer::{RestoreOptions, Restored};
@@ -91,6 +89,8 @@ pub struct OpenedTarget {
     found: StoredEntry,
     reader: Arc<dyn SnapshotReader>,
     pub(crate) holes: Holes,
+    /// Whether its frames have the names of the owners.
+    has_owner_names: bool,
 }
 
 impl OpenedTarget {
@@ -106,7 +106,11 @@ impl OpenedTarget {
         depth: Depth,
         visit: &mut dyn FnMut(&Frame) -> io::Result<()>,
     ) -> io::Result<()> {
-        send::walk(&*self.reader, &self.found, depth, self.holes, visit)
+        send::walk(&*self.reader, &self.found, depth, self.format(), visit)
+    }
+
+    fn format(&self) -> send::Format {
+        send::Format { holes: self.holes, has_owner_names: self.has_owner_names }
     }
 
     /// Returns another handle that shares this one's reader.
@@ -117,6 +121,7 @@ impl OpenedTarget {
             found: self.found.clone(),
             reader: self.reader.clone(),
             holes: self.holes,
+            has_owner_names: self.has_owner_names,
         }
     }
 
@@ -131,6 +136,7 @@ impl OpenedTarget {
 
 impl Backup {
     /// Opens the newest snapshot that has the target. Loads the repository's index.
+    #[cfg(feature = "testing")]
     pub fn look_into(&self, target: &Target) -> Result<OpenedTarget, Error> {
         self.opener.look_into(target)
     }
@@ -167,12 +173,20 @@ impl TargetOpener {
                 found,
                 reader: browsed.into(),
                 holes: Holes::AsData,
+                has_owner_names: false,
             });
         }
         let (snapshot, manifest) = target.choose(&*self.catalog)?;
         let reader = search::browse(self, &target.node, &manifest)?;
         let found = target.find(&*reader, &manifest, &snapshot)?;
-        Ok(OpenedTarget { snapshot, manifest, found, reader: reader.into(), holes: Holes::AsData })
+        Ok(OpenedTarget {
+            snapshot,
+            manifest,
+            found,
+            reader: reader.into(),
+            holes: Holes::AsData,
+            has_owner_names: false,
+        })
     }
 
     /// Returns the newest snapshot of each series that has the target, the newest first.

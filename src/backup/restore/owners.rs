@@ -55,7 +55,7 @@ impl Owners {
         let has_acl = entry.attributes.iter().any(|(name, _)| name.starts_with("system.posix_acl"));
         self.entries_with_acls += u64::from(has_acl);
 
-        let OwnerNames { user, group } = OwnerNames::take_from(entry);
+        let OwnerNames { user, group } = std::mem::take(&mut entry.owner_names);
         if let Some((uid, gid)) = entry.owner {
             entry.owner = Some((self.id(Kind::User, user, uid), self.id(Kind::Group, group, gid)));
         }

@@ -1,6 +1,6 @@
 //! Assembles the tree that a restore returns: the files of all series of a node, and its dumps.
 
-use super::details::{Details, Wanted, WithOwnerNames};
+use super::details::{Details, Wanted};
 use super::dumps::Dump;
 use super::merged::{Layer, MergedReader};
 use super::overlay::Overlay;
@@ -37,7 +37,7 @@ pub(crate) struct Provenance {
     pub skipped: Vec<Skipped>,
     /// How many more were skipped than `skipped` names.
     pub more_skipped: usize,
-    /// `None` unless they were wanted, and the daemon supports them.
+    /// `None` unless they were wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Details>,
 }
@@ -110,20 +110,11 @@ impl TargetOpener {
     ) -> Result<(OpenedTarget, Provenance), Error> {
         let dumps_only = (output == Output::File && target.path.is_none())
             .then(|| search(self, target, Manifest::is_one_file, Partial::Skipped));
-        let Search { mut sources, mut earlier, mut skipped, reader: mut browsed } = match dumps_only
-        {
+        let Search { mut sources, earlier, mut skipped, reader: browsed } = match dumps_only {
             Some(found) if found.is_ok() || target.has_dumps(&*self.catalog) => found?,
             _ => search(self, target, |_| true, Partial::Used)?,
         };
         skip_retired_dumps(target, &mut sources, &mut skipped, tasks);
-        if wanted.is_some() {
-            let named = WithOwnerNames(browsed);
-            sources
-                .iter_mut()
-                .chain(&mut earlier)
-                .try_for_each(|source| named.add_to(source, target))?;
-            browsed = Box::new(named);
-        }
 
         let used = sources.iter().map(UsedSnapshot::of).collect();
         let mut provenance = Provenance { used, skipped, ..Provenance::default() };
@@ -153,7 +144,7 @@ impl TargetOpener {
         let is_used = |it: &&Source| provenance.used.iter().any(|used| used.snapshot == it.name);
         let used: Vec<_> = sources.iter().chain(&earlier).filter(is_used).collect();
         provenance.details = match wanted {
-            Some(Wanted::InPlace) => Some(Details::new(target, &used, &*self.catalog, &*reader)?),
+            Some(Wanted::InPlace) => Some(Details::new(target, &used, &*reader)?),
             Some(Wanted::OwnerNames) => Some(Details::default()),
             None => None,
         };
@@ -163,10 +154,11 @@ impl TargetOpener {
         provenance.skipped.truncate(SKIPPED_MAX);
         let Source { name, manifest, .. } = sources.swap_remove(0);
         let reader = reader.into();
-        Ok((
-            OpenedTarget { snapshot: name, manifest, found, reader, holes: Holes::AsData },
-            provenance,
-        ))
+        let holes = Holes::AsData;
+        let has_owner_names = wanted.is_some();
+        let opened =
+            OpenedTarget { snapshot: name, manifest, found, reader, holes, has_owner_names };
+        Ok((opened, provenance))
     }
 }
 

@@ -279,6 +279,10 @@ impl<'a, P: Placement> Restorer<'a, P> {
         let result = match frame {
             Frame::Entry(entry) => self.start(entry),
             Frame::Data(data) => self.write(&data),
+            Frame::Hole(bytes) => {
+                self.skip_hole(bytes);
+                Ok(())
+            }
             Frame::Lost { bytes, why } => self.lose(bytes, why),
             Frame::End => self.end(),
         };
@@ -433,12 +437,15 @@ impl<'a, P: Placement> Restorer<'a, P> {
         file.writer.append(data).inspect_err(|_| *open = OpenEntry::Skipped)
     }
 
+    fn skip_hole(&mut self, bytes: u64) {
+        if let Some(OpenEntry::File(file)) = self.open.last_mut() {
+            (self.settings.options.progress)(bytes);
+            file.writer.skip_hole(bytes);
+        }
+    }
+
     fn lose(&mut self, bytes: u64, why: String) -> io::Result<()> {
         match self.open.last_mut() {
-            Some(OpenEntry::File(file)) if why.is_empty() => {
-                (self.settings.options.progress)(bytes);
-                file.writer.skip_hole(bytes);
-            }
             Some(OpenEntry::File(file)) => file.writer.skip_lost(bytes, why),
             Some(OpenEntry::Directory(_) | OpenEntry::Planned) => {
                 return Err(io::Error::other(format!("its contents are lost: {why}")));

@@ -134,7 +134,7 @@ impl SelectedTarget {
         if is_directory {
             let listed = reader.list(found).map_err(|error| lost = Some(error.to_string()));
             let children = listed.unwrap_or_default().into_iter();
-            open.push(Level { path, unsent: Some(found.entry.clone()), children });
+            open.push(Level { path, unsent: Some(self.opened.format().entry(found)), children });
         }
         // A lost directory is reported, because it may have had a match.
         if !is_selected && lost.is_none() {
@@ -146,7 +146,7 @@ impl SelectedTarget {
         match lost {
             Some(why) => visit(&Frame::Lost { bytes: 0, why }),
             None if is_directory => Ok(()),
-            None => send::walk(reader, found, depth, self.opened.holes, visit),
+            None => send::walk(reader, found, depth, self.opened.format(), visit),
         }
     }
 }

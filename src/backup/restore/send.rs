@@ -4,7 +4,7 @@ use super::frames::Frame;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::io::holes::{HOLE_BLOB, HOLE_BYTES};
-use crate::backup::model::entry::{EntryKind, StoredEntry};
+use crate::backup::model::entry::{Entry, EntryKind, StoredEntry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
@@ -26,8 +26,22 @@ pub enum Depth {
 pub(crate) enum Holes {
     #[default]
     AsData,
-    /// See [`Frame::hole`].
+    /// As a [`Frame::Hole`].
     AsLength,
+}
+
+/// The form of frames that a receiver has asked for.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Format {
+    pub holes: Holes,
+    pub has_owner_names: bool,
+}
+
+impl Format {
+    /// Returns the entry that is sent for `found`.
+    pub fn entry(self, found: &StoredEntry) -> Entry {
+        if self.has_owner_names { found.entry.clone() } else { found.entry.without_owner_names() }
+    }
 }
 
 impl Depth {
@@ -45,15 +59,15 @@ pub(super) fn walk(
     reader: &dyn SnapshotReader,
     found: &StoredEntry,
     depth: Depth,
-    holes: Holes,
+    format: Format,
     visit: &mut dyn FnMut(&Frame) -> io::Result<()>,
 ) -> io::Result<()> {
-    Walker { reader, holes, visit, sent: BTreeSet::new() }.entry(found, depth)
+    Walker { reader, format, visit, sent: BTreeSet::new() }.entry(found, depth)
 }
 
 struct Walker<'a> {
     reader: &'a dyn SnapshotReader,
-    holes: Holes,
+    format: Format,
     visit: &'a mut dyn FnMut(&Frame) -> io::Result<()>,
     /// The hard-linked files whose data has been sent, by device and inode.
     sent: BTreeSet<(u64, u64)>,
@@ -81,7 +95,7 @@ impl Walker<'_> {
 
     /// Emits an entry's frame and file data, and returns its children.
     fn begin(&mut self, found: &StoredEntry, depth: Depth) -> io::Result<Children> {
-        (self.visit)(&Frame::Entry(found.entry.clone()))?;
+        (self.visit)(&Frame::Entry(self.format.entry(found)))?;
         let entries = match (&found.entry.kind, depth) {
             (EntryKind::Directory, Depth::All | Depth::Sample(_)) => self.directory(found)?,
             (EntryKind::Directory, Depth::Names(remaining @ 1..)) => {
@@ -111,9 +125,9 @@ impl Walker<'_> {
 
     fn hole(&mut self, zeros: Vec<u8>, count: u64) -> io::Result<()> {
         let data = Frame::Data(zeros);
-        match self.holes {
+        match self.format.holes {
             Holes::AsData => (0..count).try_for_each(|_| (self.visit)(&data)),
-            Holes::AsLength => (self.visit)(&Frame::hole(count * HOLE_BYTES)),
+            Holes::AsLength => (self.visit)(&Frame::Hole(count * HOLE_BYTES)),
         }
     }
 
@@ -203,7 +217,7 @@ mod tests {
                 deepest = deepest.max(depth);
                 Ok(())
             };
-            walk(&deep, &deep.root(), levels, Holes::AsData, &mut visit).unwrap();
+            walk(&deep, &deep.root(), levels, Format::default(), &mut visit).unwrap();
             assert_eq!((depth, deepest), (0, expected));
         }
     }

@@ -17,7 +17,7 @@ use crate::backup::shell::{
     kill, shell, timed_out, wait_for_exit, wait_until_ready, wait_with_timeout,
 };
 use crate::backup::strategy::task::Task;
-use crate::cluster::streams::{StoredStream, describe_failure, wait};
+use crate::backup_api::streams::{StoredStream, describe_failure, wait};
 use crate::error::Error;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, bounded};

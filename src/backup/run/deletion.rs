@@ -128,12 +128,9 @@ impl Deleter {
 
     fn check(&self, node: &Node, is_marked: bool) -> Result<(), Error> {
         let held = newest_first(&*self.catalog, &node.name)?.find(|(_, it)| it.held.is_some());
-        let members = self.backup_dir.0.status().members;
 
         let why = if let Some((snapshot, _)) = held {
             format!("{snapshot} is held; release it with `keepfs backup hold --release`")
-        } else if members.iter().any(|it| it.version != members[0].version) {
-            "the replicas run different releases; finish the upgrade first".to_owned()
         } else if node.name == TREE_NODE {
             "it has the backups of the tree".to_owned()
         } else if is_marked && !self.is_unwanted(node)? {

@@ -98,7 +98,7 @@ impl Job {
 
         self.record_after_hook(task, &after_command(task))?;
         Point::RunBegun.reach();
-        let deadline = Deadline::after(task.timeouts.run);
+        let deadline = Deadline::after(task.strategy.timeouts.run);
         let (stored, after) = match self.hook(task, &strategy.before, &[]) {
             Ok(()) if has_early_after(task) => self.store_beside_after(task, deadline),
             before => {
@@ -187,7 +187,7 @@ impl Job {
             node: node.clone(),
             strategy: task.name.clone(),
             command,
-            limit: task.timeouts.hook,
+            limit: task.strategy.timeouts.hook,
             failed: task.strategy.failed.clone(),
         };
         match &self.agent {
@@ -230,7 +230,7 @@ impl Job {
         let variables: Vec<_> =
             results.iter().copied().chain([("KEEPFS_STRATEGY", &*task.name)]).collect();
         let tally = &self.progress.tally;
-        let (node, limit) = (&self.node.name, task.timeouts.hook);
+        let (node, limit) = (&self.node.name, task.strategy.timeouts.hook);
         let Some(agent) = &self.agent else {
             return command::hook(node, command, &variables, tally, stop_grace, limit);
         };

@@ -41,9 +41,6 @@ pub mod status;
 pub(super) mod tree_backup;
 mod tree_watch;
 
-#[doc(hidden)]
-pub use crate::compat::backup_run::*;
-
 use super::catalog::{Catalog, TreeCatalog};
 use super::engine::Engine;
 use super::gc::prune::Pruner;
@@ -58,8 +55,8 @@ use super::strategy::task::Task;
 use super::strategy::{RESTIC, StorageOptions, list_fault};
 pub use super::transfer::peers::CLIENT;
 use super::transfer::peers::Peers;
+use crate::backup_api::streams::{StreamDone, wait};
 use crate::cluster::Cluster;
-use crate::cluster::streams::{StreamDone, wait};
 use crate::error::Error;
 use crate::peers::rpc::bulk::Bulk;
 use crate::util::threads::{Shutdown, ThreadGroup};
@@ -67,7 +64,6 @@ use after_hooks::{AfterHooks, DRAIN_TIMEOUT};
 use agent::{Agents, StrategyEdit};
 use std::path::{Path, PathBuf};
 
-pub use crate::util::size::bytes;
 pub(super) use job::select_tasks;
 pub(crate) use preview::{ExcludePreview, TaskPreview, next_runs};
 pub(crate) use requests::forwarded::ALL_TASKS;
@@ -82,9 +78,9 @@ use scheduler::watch;
 use scheduler::watch::{Concern, WatchSet};
 use status::files::BackupDir;
 use status::history::History;
-pub use status::history::age;
 use status::strategy_errors::WriteMode;
-pub use status::summary::{NodeStatus, faults, last, node_statuses};
+pub(crate) use status::summary::NodeStatus;
+pub use status::summary::{faults, last};
 
 use crossbeam_channel::{Sender, unbounded};
 use scheduler::{Message, Scheduler};
@@ -222,12 +218,8 @@ impl Runs {
     }
 
     /// Sends the request `argument`, written to a node's `run`, `prune` or `drill`, to the node's
-    /// owner. Calls `done` when the work has finished, or with EINVAL for any other `file`.
-    pub fn ask(&self, node: &str, file: &str, argument: &str, done: StreamDone<()>) {
-        self.forward(node, file, argument, as_errno(done));
-    }
-
-    /// Like [`Runs::ask`], but `done` gets the whole reply.
+    /// owner. Calls `done` with the reply when the work has finished, or with EINVAL for any
+    /// other `file`.
     pub(super) fn forward(&self, node: &str, file: &str, argument: &str, done: ReplyDone) {
         let Some(file) = [RUN, PRUNE, DRILL].into_iter().find(|known| *known == file) else {
             return done(RunReply::refused(libc::EINVAL, format!("{file} takes no request")));
@@ -338,7 +330,7 @@ impl Runs {
     }
 
     /// Validates `text` as the new content of the strategy file `path`. See
-    /// [`crate::cluster::streams::StreamStore::check`].
+    /// [`crate::backup_api::streams::StreamStore::check`].
     pub fn check(&self, path: &str, text: &[u8], done: StreamDone<()>) {
         self.check_saved(path, text, WriteMode::Whole, done);
     }

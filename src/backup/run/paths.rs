@@ -100,9 +100,8 @@ impl PathBackup {
         let last_of_paths = newest_baseline(&*self.catalog, node, has_paths)?;
         let last_of_task = newest_baseline(&*self.catalog, node, |it| it.is_made_by(task))?;
         let plan = base.choose(strategy.kind, started);
-        let mut recording = self.committer.begin(node, started)?;
+        let recording = self.committer.begin(node, started)?;
         let binding = tally.cluster().and_then(|cluster| cluster.tree().binding(host));
-        recording.attribution.certificate = binding.map(|binding| binding.key);
         progress.set_activity(format!("reading ({})", plan.reason));
         // If the parent snapshot is unavailable, every file is read.
         let is_available = |parent: &FileId| {
@@ -144,6 +143,7 @@ impl PathBackup {
         let manifest = recording.finish(&files.archived, files.tree, strategy.copies, |it| {
             it.kind = plan.kind;
             it.writer = host.to_owned();
+            it.certificate = binding.map(|binding| binding.key);
             it.run = Some(run);
             Findings { losses, warnings, ..Findings::default() }
         })?;
@@ -246,7 +246,7 @@ pub fn scan<T>(
     tally: &ProgressTracker,
     store: impl FnOnce(&Selection) -> Result<T, Error>,
 ) -> Result<(T, Scan), Error> {
-    let sources = Sources::resolve(&task.strategy, &task.walk)?;
+    let sources = Sources::resolve(&task.strategy)?;
     let strategy = &sources.apply_to(&task.strategy);
     tally.clear();
     tally.set_walk_rules(sources.rules.clone());

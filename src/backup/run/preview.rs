@@ -78,7 +78,7 @@ pub fn preview_node(
             warnings: Vec::new(),
         };
         let has_patterns = !preview.excludes.is_empty()
-            || !task.walk.exclude_file.is_empty()
+            || !task.strategy.walk.exclude_file.is_empty()
             || task.strategy.paths.iter().flatten().any(|part| wildcard(part).is_some());
         if has_patterns && is_local && may_search {
             preview.search(task);
@@ -117,16 +117,15 @@ impl TaskPreview {
     /// Walks the task's paths as a run would, without reading any file.
     fn search(&mut self, task: &Task) {
         let (strategy, tally) = (task.strategy.clone(), Arc::<ProgressTracker>::default());
-        let settings = task.walk.clone();
         let shared = tally.clone();
         let walk = move || -> Result<Vec<String>, Error> {
-            let sources = Sources::resolve(&strategy, &settings)?;
+            let sources = Sources::resolve(&strategy)?;
             let selection = selection(&sources.apply_to(&strategy));
             sources.add_matches_to(&mut shared.notes());
             shared.set_walk_rules(sources.rules);
             for root in &selection.roots {
                 root.metadata().map_err(Error::file("read", root))?;
-                if strategy.exclude.is_empty() && settings.exclude_file.is_empty() {
+                if strategy.exclude.is_empty() && strategy.walk.exclude_file.is_empty() {
                     continue;
                 }
                 for _ in DiskWalk::new(root, filter::for_root(&selection, root, None, &shared)?) {

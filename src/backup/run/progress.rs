@@ -3,7 +3,7 @@
 use crate::backup::model::progress::ProgressTracker;
 use crate::error::Error;
 use crate::tree::Ino;
-use crate::util::size::bytes;
+use bytesize::ByteSize;
 use crossbeam_channel::Sender;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -70,8 +70,8 @@ impl RunProgress {
             0 => activity,
             entries => format!(
                 "{activity}: {entries} entries, {}; {} read",
-                bytes(tally.size()),
-                bytes(tally.read())
+                ByteSize(tally.size()),
+                ByteSize(tally.read())
             ),
         }
     }

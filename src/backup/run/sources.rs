@@ -22,7 +22,7 @@ const MATCHES_MAX: usize = 1000;
 /// The limit for the number of paths times the number of patterns in exclude files. The patterns
 /// are compiled for each path.
 const FILE_PATTERNS_MAX: usize = 100_000;
-/// The same for `exclude` lines. Releases had no limit, so this one only protects the memory.
+/// The same for `exclude` lines. A stored strategy can have many, so this only protects the memory.
 const INLINE_PATTERNS_MAX: usize = 1_000_000;
 
 /// The paths and rules of one walk.
@@ -38,7 +38,8 @@ pub struct Sources {
 
 impl Sources {
     /// Reads the exclude files and searches for the paths. Fails if either is unreadable.
-    pub fn resolve(strategy: &Strategy, settings: &WalkSettings) -> Result<Sources, Error> {
+    pub fn resolve(strategy: &Strategy) -> Result<Sources, Error> {
+        let settings = &strategy.walk;
         let mut sources = Sources::default();
         sources.rules.settings = settings.clone();
         for path in &settings.exclude_file {

@@ -6,7 +6,7 @@
 use super::status::task_status::ABORTED;
 use super::tree_backup::{NODE, TreeBackup};
 use crate::backup::error::error_text;
-use crate::cluster::saved_tree::SavedTree;
+use crate::edits::saved_tree::SavedTree;
 use crate::error::Error;
 use jiff::Timestamp;
 
@@ -69,7 +69,7 @@ impl TreeBackup {
         failed > self.newest().and_then(|newest| newest.finished_at())
     }
 
-    /// Records a failure as an aborted stream, which every release reports.
+    /// Records a failure as an aborted stream.
     fn record_failure(&self, why: &str) {
         self.write_record(&format!("{} {why}\n", Timestamp::now()));
     }

@@ -255,11 +255,6 @@ impl Ledger {
         is_valid.then_some(proof.at)
     }
 
-    /// Returns how long a verification is valid.
-    pub fn trust(&self) -> Duration {
-        self.validity
-    }
-
     /// Returns whether the file is expected.
     pub fn knows(&self, key: &FileKey) -> bool {
         self.expected.lock().contains_key(key)

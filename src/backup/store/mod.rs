@@ -21,15 +21,11 @@ pub mod ledger;
 mod listing;
 mod locks;
 pub(crate) mod registry;
-mod released;
 mod residency;
 mod retained_indexes;
 #[cfg(test)]
 mod tests;
 mod verified_packs;
-
-#[doc(hidden)]
-pub use crate::compat::backup_store::*;
 
 use super::file_id::{FileId, FileKind, RepositoryFile};
 use super::io::atomic_write::{AtomicWriter, digest, make_directory, sync_directory};

@@ -15,7 +15,7 @@ pub(crate) struct ExcludeFile {
 
 impl ExcludeFile {
     /// Starts a pattern that is anchored only at the root directory. Snapshots record their
-    /// patterns, and earlier releases read this as `/`: their restores then delete less, not more.
+    /// patterns, so it must not change.
     pub const ABSOLUTE: &str = restic_pattern::ABSOLUTE;
 
     /// Like [`ExcludeFile::parse`], for a file that was written for restic.

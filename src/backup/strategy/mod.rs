@@ -10,7 +10,7 @@
 //! ```
 //!
 //! `full`, `increment`, `auto` and `stream` are built in and need no file. [`KEYS`] lists all
-//! settings, and [`tasks`] parses a node's file.
+//! settings, and [`parse_tasks`] parses a node's file.
 
 mod bandwidth;
 mod cron;
@@ -22,7 +22,6 @@ mod parse;
 mod password;
 pub(crate) mod path_pattern;
 mod period;
-mod released;
 pub(crate) mod restic_pattern;
 mod settings;
 mod syntax;
@@ -31,18 +30,16 @@ mod timeout;
 mod values;
 mod walk;
 
-#[doc(hidden)]
-pub use crate::compat::backup_strategy::*;
-
 pub use bandwidth::Bandwidth;
 pub(crate) use exclude_file::ExcludeFile;
 pub use keep::{Keep, Per};
-pub use parse::{Fault, check_lines, check_strategy};
+#[cfg(feature = "testing")]
+pub use parse::check_strategy;
+pub use parse::{Fault, parse_tasks};
 pub(crate) use parse::{fault_at, fault_in, list_fault};
-pub(crate) use parse::{is_unfinished, parse_shared, parse_tasks, referenced_files};
+pub(crate) use parse::{is_unfinished, parse_shared, referenced_files};
 pub use period::{Period, jitter_delay};
-pub use released::{Task, tasks};
-pub use settings::{KEYS, Key};
+pub use settings::KEYS;
 pub(crate) use syntax::host_name;
 pub(crate) use timeout::Timeouts;
 pub(crate) use walk::WalkSettings;
@@ -94,6 +91,8 @@ pub struct Strategy {
     pub failed: Option<String>,
     /// Whether a run reads its snapshot back before it reports `ok`.
     pub verifies: bool,
+    pub(crate) timeouts: Timeouts,
+    pub(crate) walk: WalkSettings,
 }
 
 /// Options for how a snapshot's data is stored.
@@ -171,6 +170,8 @@ impl Strategy {
             after: None,
             failed: None,
             verifies: false,
+            timeouts: Timeouts::default(),
+            walk: WalkSettings::default(),
         }
     }
 

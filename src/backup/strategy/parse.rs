@@ -114,7 +114,7 @@ pub(crate) fn fault_in(tree: &Tree, path: &str, text: &[u8]) -> Option<Fault> {
 
 /// Parses a node's `strategy` into one result per entry. An invalid entry does not affect the
 /// others. `find` returns a strategy file's text by name.
-pub(crate) fn parse_tasks(
+pub fn parse_tasks(
     text: &[u8],
     find: &dyn Fn(&str) -> Option<Vec<u8>>,
 ) -> Vec<Result<Task, Fault>> {
@@ -369,7 +369,11 @@ mod tests {
         let tasks: Vec<_> = parse_tasks(text, &find).into_iter().map(Result::unwrap).collect();
 
         let summary = |task: &Task| {
-            (task.name.clone(), task.timeouts.run.map(|it| it.as_secs()), task.walk.one_file_system)
+            (
+                task.name.clone(),
+                task.strategy.timeouts.run.map(|it| it.as_secs()),
+                task.strategy.walk.one_file_system,
+            )
         };
         assert_eq!(summary(&tasks[0]), ("quick".into(), Some(300), true));
         assert_eq!(summary(&tasks[1]), ("nightly".into(), Some(24 * 3600), false));

@@ -5,12 +5,12 @@ use super::task::Task;
 use super::values;
 use crate::util::units::duration;
 
-/// The documentation of one setting.
+/// The name of one setting. `docs/reference/backup-strategies.md` says what each means.
 pub struct Key {
     pub name: &'static str,
     /// A valid example value.
+    #[cfg_attr(not(feature = "testing"), expect(dead_code, reason = "the tests parse it"))]
     pub example: &'static str,
-    pub meaning: &'static str,
     /// Whether the setting may be given more than once.
     pub repeats: bool,
 }
@@ -42,7 +42,6 @@ const ROWS: &[Row] = &[
     row(
         "kind",
         "auto",
-        "full reads every file, increment only changed files; auto chooses between them",
         Value::Text(|task, value| {
             task.strategy.kind = values::kind(value)?;
             Ok(())
@@ -51,23 +50,16 @@ const ROWS: &[Row] = &[
     row(
         "path",
         "/srv/app",
-        "a file or directory to back up, recursively; may have wildcards",
         Value::Path(|task, value| {
             task.strategy.paths.push(values::path(value)?);
             Ok(())
         }),
     )
     .repeatable(),
-    row(
-        "command",
-        "pg_dump app",
-        "a command whose output is backed up if it succeeds; instead of paths",
-        Value::Command(|task| &mut task.strategy.command),
-    ),
+    row("command", "pg_dump app", Value::Command(|task| &mut task.strategy.command)),
     row(
         "name",
         "roles",
-        "replaces the strategy's name for this task, and names its dump in restores",
         Value::Text(|task, value| {
             super::name::check(value)?;
             task.name = value.to_owned();
@@ -77,7 +69,6 @@ const ROWS: &[Row] = &[
     row(
         "exclude",
         "*.tmp",
-        "a name, pattern, or absolute or relative path to leave out",
         Value::Path(|task, value| {
             task.strategy.exclude.push(values::exclude(value)?);
             Ok(())
@@ -87,47 +78,33 @@ const ROWS: &[Row] = &[
     row(
         "exclude_file",
         "/etc/backup.exclude",
-        "a file on the node's host with one exclude pattern per line",
-        Value::Path(|task, value| task.walk.add_exclude_file(value)),
+        Value::Path(|task, value| task.strategy.walk.add_exclude_file(value)),
     )
     .repeatable()
     .of_walk(),
     row(
         "exclude_syntax",
         "restic",
-        "restic: read each exclude_file, and each `[...]`, as restic does [default: keepfs]",
         Value::Text(|task, value| {
-            task.walk.has_restic_syntax = values::is_restic_syntax(value)?;
+            task.strategy.walk.has_restic_syntax = values::is_restic_syntax(value)?;
             Ok(())
         }),
     )
     .of_walk(),
-    row(
-        "exclude_caches",
-        "yes",
-        "yes: leave out the contents of directories with a CACHEDIR.TAG [default: no]",
-        Value::Switch(|task| &mut task.walk.exclude_caches),
-    )
-    .of_walk(),
+    row("exclude_caches", "yes", Value::Switch(|task| &mut task.strategy.walk.exclude_caches))
+        .of_walk(),
     row(
         "exclude_if_present",
         ".nobackup",
-        "leave out the contents of directories that have a file of this name",
-        Value::Path(|task, value| task.walk.add_tag(value)),
+        Value::Path(|task, value| task.strategy.walk.add_tag(value)),
     )
     .repeatable()
     .of_walk(),
-    row(
-        "one_file_system",
-        "yes",
-        "yes: leave out the contents of filesystems mounted below a path [default: no]",
-        Value::Switch(|task| &mut task.walk.one_file_system),
-    )
-    .of_walk(),
+    row("one_file_system", "yes", Value::Switch(|task| &mut task.strategy.walk.one_file_system))
+        .of_walk(),
     row(
         "period",
         "1d at 02:00",
-        "how often to run: 30m, 1d at 02:00, 1w at sun 02:00, or cron: 0 2 * * 1-5",
         Value::Text(|task, value| {
             task.strategy.period = Some(value.parse()?);
             Ok(())
@@ -136,7 +113,6 @@ const ROWS: &[Row] = &[
     row(
         "jitter",
         "30m",
-        "the maximum delay added to each run; it differs between nodes",
         Value::Text(|task, value| {
             task.strategy.jitter = duration(value).map_err(|why| format!("jitter: {why}"))?;
             Ok(())
@@ -145,7 +121,6 @@ const ROWS: &[Row] = &[
     row(
         "lock",
         super::DEFAULT_LOCK,
-        "the lock directory where runs wait for each other, or none",
         Value::Path(|task, value| {
             task.strategy.lock = values::lock(value)?;
             Ok(())
@@ -154,7 +129,6 @@ const ROWS: &[Row] = &[
     row(
         "copies",
         "2",
-        "how many replicas hold the node's backups [default: 3, or a majority if more]",
         Value::Text(|task, value| {
             task.strategy.copies = Some(values::copies(value)?);
             Ok(())
@@ -163,7 +137,6 @@ const ROWS: &[Row] = &[
     row(
         "bandwidth",
         "10MiB/s, 22:00-06:00 unlimited",
-        "the rate limit for sending backups to other replicas, optionally by time of day",
         Value::Text(|task, value| {
             task.strategy.bandwidth = Some(value.parse()?);
             Ok(())
@@ -172,8 +145,6 @@ const ROWS: &[Row] = &[
     row(
         "keep",
         "daily 7, weekly 4, within 2d",
-        "which snapshots to keep: last, hourly, daily, weekly, monthly, yearly, within \
-                 [default: all]",
         Value::Rules(|task, value| {
             task.strategy.keep = values::keep(value)?;
             Ok(())
@@ -182,7 +153,6 @@ const ROWS: &[Row] = &[
     row(
         "alarm",
         "26h",
-        "raise an alarm if the last good backup is older [default: based on the period]",
         Value::Text(|task, value| {
             task.strategy.alarm = Some(duration(value).map_err(|why| format!("alarm: {why}"))?);
             Ok(())
@@ -191,28 +161,20 @@ const ROWS: &[Row] = &[
     row(
         "notify",
         "mail -s \"$KEEPFS_ALARM\" root < /dev/null",
-        "a command that is run once when an alarm is raised",
         Value::Command(|task| &mut task.strategy.notify),
     ),
     row(
         "drill",
         "1w at sun 05:00",
-        "how often to read back a sample of the newest snapshot; all of it once a month",
         Value::Text(|task, value| {
             task.strategy.drill = Some(value.parse().map_err(|why| format!("drill: {why}"))?);
             Ok(())
         }),
     ),
-    row(
-        "check",
-        "pg_restore -l > /dev/null",
-        "a command that validates a drill's stream (on stdin) or MOUNT/$KEEPFS_FILES",
-        Value::Command(|task| &mut task.strategy.check),
-    ),
+    row("check", "pg_restore -l > /dev/null", Value::Command(|task| &mut task.strategy.check)),
     row(
         "key",
         "host",
-        "cluster: every replica can read the backups; host: only the one that runs them",
         Value::Text(|task, value| {
             task.strategy.key = values::key_owner(value)?;
             Ok(())
@@ -221,7 +183,6 @@ const ROWS: &[Row] = &[
     row(
         "expand",
         "tar",
-        "also store the members of a stream in this format as files",
         Value::Text(|task, value| {
             values::check_archive_format(value)?;
             task.strategy.form.expands = true;
@@ -231,51 +192,32 @@ const ROWS: &[Row] = &[
     row(
         "compression",
         "9",
-        "none, or a zstd level from 1 to 19; higher is smaller and slower [default: 1]",
         Value::Text(|task, value| {
             task.strategy.form.compression = Some(values::compression(value)?);
             Ok(())
         }),
     ),
-    row(
-        "before",
-        "zfs snapshot tank/srv@keepfs",
-        "a command before each run, under its lock; if it fails, so does the run",
-        Value::Command(|task| &mut task.strategy.before),
-    ),
-    row(
-        "after",
-        "zfs destroy tank/srv@keepfs",
-        "a command once the source is read, or the run has failed; if it fails, so does the run",
-        Value::Command(|task| &mut task.strategy.after),
-    ),
+    row("before", "zfs snapshot tank/srv@keepfs", Value::Command(|task| &mut task.strategy.before)),
+    row("after", "zfs destroy tank/srv@keepfs", Value::Command(|task| &mut task.strategy.after)),
     row(
         "failed",
         "logger -p err \"$KEEPFS_ERROR\"",
-        "a command after each run that failed",
         Value::Command(|task| &mut task.strategy.failed),
     ),
     row(
         "timeout",
         "6h",
-        "the time limit of a run or hook, or none [default: 24h, 1h for a hook]",
         Value::Text(|task, value| {
-            task.timeouts = values::timeouts(value)?;
+            task.strategy.timeouts = values::timeouts(value)?;
             Ok(())
         }),
     ),
-    row(
-        "verify",
-        "yes",
-        "yes: read the whole snapshot back before the run reports ok [default: no]",
-        Value::Switch(|task| &mut task.strategy.verifies),
-    ),
+    row("verify", "yes", Value::Switch(|task| &mut task.strategy.verifies)),
 ];
 
 /// All settings.
 pub const KEYS: &[Key] = &{
-    let mut keys =
-        [const { Key { name: "", example: "", meaning: "", repeats: false } }; ROWS.len()];
+    let mut keys = [const { Key { name: "", example: "", repeats: false } }; ROWS.len()];
     let mut index = 0;
     while index < ROWS.len() {
         keys[index] = Key { ..ROWS[index].key };
@@ -284,13 +226,8 @@ pub const KEYS: &[Key] = &{
     keys
 };
 
-const fn row(
-    name: &'static str,
-    example: &'static str,
-    meaning: &'static str,
-    value: Value,
-) -> Row {
-    Row { key: Key { name, example, meaning, repeats: false }, value, is_of_walk: false }
+const fn row(name: &'static str, example: &'static str, value: Value) -> Row {
+    Row { key: Key { name, example, repeats: false }, value, is_of_walk: false }
 }
 
 impl Row {

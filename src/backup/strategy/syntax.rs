@@ -5,7 +5,7 @@
 
 use super::settings::{Row, Value};
 use crate::limits::STRATEGY_BYTES_MAX;
-use crate::util::input::{self, BOM};
+use crate::util::input;
 
 /// A syntax error.
 pub(super) struct SyntaxError {
@@ -33,14 +33,13 @@ pub(super) fn lines(text: &[u8]) -> Result<Vec<Line<'_>>, SyntaxError> {
     if text.len() > STRATEGY_BYTES_MAX {
         return Err(SyntaxError { line: 1, why: input::too_large(STRATEGY_BYTES_MAX as u64) });
     }
-    input::refuse_wide(text).map_err(|why| SyntaxError { line: 1, why })?;
     let all = text
         .split(|byte| *byte == b'\n')
         .flat_map(|line| line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r'));
     let mut lines = Vec::new();
     for (bytes, number) in all.zip(1..) {
         let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let text = valid.trim_start_matches(BOM).trim();
+        let text = input::without_bom(valid).trim();
         let why = match text {
             _ if text.starts_with('#') => continue,
             _ if valid.len() < bytes.len() => "this line is not UTF-8; save the file as UTF-8",
@@ -59,7 +58,8 @@ pub(super) fn lines(text: &[u8]) -> Result<Vec<Line<'_>>, SyntaxError> {
 /// Returns the name in a node's `host`, without quotes and comments; `None` if there is none.
 pub(crate) fn host_name(text: &[u8]) -> Option<String> {
     let Ok(lines) = lines(text) else { return Some(String::from_utf8_lossy(text).into_owned()) };
-    let names = lines.iter().map(|line| input::pasted(line.text.split('#').next().unwrap_or("")));
+    let names = lines.iter().map(|line| line.text.split('#').next().unwrap_or(""));
+    let names = names.map(|name| name.trim_matches(input::is_wrapping));
     Some(names.collect::<Vec<_>>().join(" ")).filter(|name| !name.is_empty())
 }
 

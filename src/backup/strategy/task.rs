@@ -1,6 +1,6 @@
 //! A task: everything that one entry of a node's `strategy` says.
 
-use super::{STREAM, Strategy, Timeouts, WalkSettings};
+use super::{STREAM, Strategy};
 
 /// One entry of a node's `strategy`: a named strategy with the node's overrides applied.
 #[derive(Clone, Debug, PartialEq)]
@@ -10,20 +10,12 @@ pub struct Task {
     /// The strategy's name, or the value of the `name` setting.
     pub name: String,
     pub strategy: Strategy,
-    pub(crate) timeouts: Timeouts,
-    pub(crate) walk: WalkSettings,
 }
 
 impl Task {
     /// Returns a task with the default settings of the strategy called `name`.
     pub(super) fn defaults(name: &str) -> Task {
-        Task {
-            line: 0,
-            name: name.to_owned(),
-            strategy: Strategy::defaults(name),
-            timeouts: Timeouts::default(),
-            walk: WalkSettings::default(),
-        }
+        Task { line: 0, name: name.to_owned(), strategy: Strategy::defaults(name) }
     }
 
     /// Returns the default task for streams, equivalent to a bare `stream` line.

@@ -158,17 +158,6 @@ pub trait Peers: Send + Sync {
     fn repack_room(&self, _of: ReplicaId, _repository: FileId) -> Option<u64> {
         None
     }
-    /// Pushes a pack that a prune has written. It may use a part of the peer's disk reserve.
-    fn push_repacked(
-        &self,
-        _to: ReplicaId,
-        _repository: FileId,
-        _pack: FileId,
-        _length: u64,
-        _data: &mut dyn Read,
-    ) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 }
 
 /// The [`Peers`] of a real cluster.
@@ -242,49 +231,8 @@ impl Peers for Replicas {
             return None;
         }
 
-        let name = RepackRequest::Room { repository }.to_string();
-        let (_, answer) = self.bulk.fetch(of, BULK_KIND, &name, 0, u64::MAX).ok()?;
+        let (_, answer) = self.fetch(of, &PeerRequest::RepackRoom { repository }).ok()?;
         io::read_to_string(answer.take(20)).ok()?.parse().ok()
-    }
-
-    fn push_repacked(
-        &self,
-        to: ReplicaId,
-        repository: FileId,
-        pack: FileId,
-        length: u64,
-        data: &mut dyn Read,
-    ) -> io::Result<()> {
-        let name = RepackRequest::Pack { repository, pack }.to_string();
-        self.bulk.push(to, BULK_KIND, &name, length, data).map(drop)
-    }
-}
-
-/// The requests that let a prune work on full disks. A peer of an earlier release rejects them.
-pub(crate) enum RepackRequest {
-    /// Fetched: the bytes that a prune may write there, in decimal digits.
-    Room { repository: FileId },
-    /// Pushed: a pack that may use a part of the disk's reserve.
-    Pack { repository: FileId, pack: FileId },
-}
-
-impl RepackRequest {
-    pub fn parse(text: &str) -> Option<RepackRequest> {
-        let (repository, rest) = text.split_once('/')?;
-        let repository = repository.parse().ok()?;
-        match rest.strip_prefix("repacked/") {
-            Some(pack) => Some(RepackRequest::Pack { repository, pack: pack.parse().ok()? }),
-            None => (rest == "room").then_some(RepackRequest::Room { repository }),
-        }
-    }
-}
-
-impl fmt::Display for RepackRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            RepackRequest::Room { repository } => write!(f, "{repository}/room"),
-            RepackRequest::Pack { repository, pack } => write!(f, "{repository}/repacked/{pack}"),
-        }
     }
 }
 
@@ -308,6 +256,10 @@ pub enum PeerRequest {
     Needs { repository: FileId, snapshot: FileId },
     /// The ids of the peer's key files.
     Keys { repository: FileId },
+    /// The bytes that a prune may write on the peer, in decimal digits.
+    RepackRoom { repository: FileId },
+    /// A pack that a prune has written. It may use a part of the disk's reserve.
+    Repacked { repository: FileId, pack: FileId },
 }
 
 impl PeerRequest {
@@ -321,6 +273,8 @@ impl PeerRequest {
             | PeerRequest::Receipt { repository }
             | PeerRequest::Keys { repository }
             | PeerRequest::Needs { repository, .. }
+            | PeerRequest::RepackRoom { repository }
+            | PeerRequest::Repacked { repository, .. }
             | PeerRequest::Stays { repository } => Some(repository),
         }
     }
@@ -340,6 +294,10 @@ impl PeerRequest {
                 repository: repository.parse()?,
                 snapshot: snapshot.parse()?,
             }),
+            [repository, "room"] => Ok(PeerRequest::RepackRoom { repository: repository.parse()? }),
+            [repository, "repacked", pack] => {
+                Ok(PeerRequest::Repacked { repository: repository.parse()?, pack: pack.parse()? })
+            }
             [repository, kind, id] => Ok(PeerRequest::File {
                 repository: repository.parse()?,
                 kind: kind.parse()?,
@@ -362,6 +320,8 @@ impl fmt::Display for PeerRequest {
             PeerRequest::Receipt { repository } => write!(f, "{repository}/receipt"),
             PeerRequest::Stays { repository } => write!(f, "{repository}/stays"),
             PeerRequest::Keys { repository } => write!(f, "{repository}/keys"),
+            PeerRequest::RepackRoom { repository } => write!(f, "{repository}/room"),
+            PeerRequest::Repacked { repository, pack } => write!(f, "{repository}/repacked/{pack}"),
             PeerRequest::Needs { repository, snapshot } => {
                 write!(f, "{repository}/needs/{snapshot}")
             }
@@ -387,6 +347,8 @@ mod tests {
             PeerRequest::Stays { repository },
             PeerRequest::Beside { repository },
             PeerRequest::Repositories,
+            PeerRequest::RepackRoom { repository },
+            PeerRequest::Repacked { repository, pack: FileId::of(b"p") },
         ];
         for name in [file, inventory, receipt, keys, needs].into_iter().chain(others) {
             assert_eq!(PeerRequest::parse(&name.to_string()).unwrap(), name);

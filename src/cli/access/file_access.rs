@@ -1,7 +1,7 @@
 //! [`FileAccess`]: what the commands on files need of the tree.
 
 use crate::client::Entry;
-use crate::cluster::graft::FENCED;
+use crate::edits::graft::FENCED;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::fs::Metadata;

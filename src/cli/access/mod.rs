@@ -22,7 +22,7 @@ pub use tree_access::{Destination, LockListing, PastPath, ServedInode, TreeAcces
 
 use super::at::AtArgs;
 use crate::admin::find_mount;
-use crate::cluster::history::FullStatus;
+use crate::cluster::Status;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
 use crate::node::{Program, TOKEN_PREFIX};
@@ -204,14 +204,14 @@ impl TargetArgs {
         }
     }
 
-    /// Like [`TargetArgs::tree`], but `--at` overrides a cluster, as `backup` was released.
+    /// Like [`TargetArgs::tree`], but `--at` overrides a cluster, as it does for `backup`.
     pub fn tree_unless_at(&self) -> Box<dyn TreeAccess + '_> {
         if self.at.given().is_some() { Box::new(MountedTree { at: &self.at }) } else { self.tree() }
     }
 
     /// Returns the status of the cluster that `--cluster` names. `KEEPFS_CLUSTER` does not count:
     /// scripts that set it for other commands rely on hearing of this host.
-    pub fn cluster_status(&self) -> Result<Option<FullStatus>, Error> {
+    pub fn cluster_status(&self) -> Result<Option<Status>, Error> {
         self.cluster.is_some().then(|| Replicas { site: self }.status()).transpose()
     }
 
@@ -245,7 +245,8 @@ fn load_observer_config(
     state: &Path,
     kind: ObserverKind,
 ) -> Result<ObserverConfig, Error> {
-    let token = cluster.starts_with(TOKEN_PREFIX).then(|| cluster.parse()).transpose()?;
+    // Taken for an address, a token in quotes would appear in messages.
+    let token = cluster.contains(TOKEN_PREFIX).then(|| cluster.parse()).transpose()?;
     let (certificate, saved) = State::visit(state, token.as_ref(), &config.name())?;
     let given = match token {
         Some(token) => token.addresses,

@@ -129,7 +129,7 @@ impl JobAccess for Mounts {
     }
 
     fn make_shared(&self, directory: &Path) -> io::Result<()> {
-        // The daemon cannot create it if it is an older version, or if this is a bind mount.
+        // The daemon cannot create it if this is a bind mount.
         if directory.is_dir() || create_by_daemon(directory).is_ok() {
             return Ok(());
         }
@@ -183,11 +183,7 @@ impl OpenLock for MountedLock {
     }
 
     fn register(&self, shared: bool) -> io::Result<Option<Predecessor>> {
-        match register_job(&self.file, &self.given_path, shared) {
-            // The daemon of an older release has no registry.
-            Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => Ok(None),
-            other => other,
-        }
+        register_job(&self.file, &self.given_path, shared)
     }
 
     fn status(&self) -> io::Result<Option<LockStatus>> {

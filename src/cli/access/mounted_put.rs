@@ -177,25 +177,15 @@ fn find_obstacle(path: &Path, old: &Metadata, role: Role) -> Option<Obstacle> {
 /// Returns whether a new file at `path` would lack a fence that protects the present one.
 fn would_lose_fence(path: &Path) -> io::Result<bool> {
     let directory = path.parent().ok_or(Errno::ISDIR)?;
-    if let Some(own) = fence_count(path)? {
-        return Ok(fence_count(directory)?.is_none_or(|inherited| own > inherited));
-    }
-
-    has_own_fence(path).map_err(|errno| match errno {
-        Errno::ACCESS => io::Error::other("it may have a fence: upgrade the daemon of this mount"),
-        errno => errno.into(),
-    })
+    Ok(fence_count(path)? > fence_count(directory)?)
 }
 
-/// Returns `None` if the daemon is older than release 0.1.8.
-fn fence_count(path: &Path) -> io::Result<Option<usize>> {
+/// Returns the number of fences that protect `path`. It needs no permission to read the file.
+fn fence_count(path: &Path) -> io::Result<usize> {
     let mut digits = [0; 20];
-    let length = match lgetxattr(path, FENCE_COUNT_XATTR, &mut digits) {
-        Err(Errno::NOTSUP) => return Ok(None),
-        result => result?,
-    };
+    let length = lgetxattr(path, FENCE_COUNT_XATTR, &mut digits)?;
 
-    String::from_utf8_lossy(&digits[..length]).parse().map(Some).map_err(io::Error::other)
+    String::from_utf8_lossy(&digits[..length]).parse().map_err(io::Error::other)
 }
 
 /// Fails if the user may not read the file.

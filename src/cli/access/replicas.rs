@@ -9,12 +9,13 @@ use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
-use crate::cluster::graft::publish::{PublishRequest, Published};
-use crate::cluster::graft::{Caller, Step};
-use crate::cluster::history::{Action, FullStatus, Request, normalize};
-use crate::cluster::saved_tree::SavedTree;
-use crate::cluster::tree_restore::{TreePlace, TreeRestore};
+use crate::cluster::Status;
 use crate::console::member_view::MemberView;
+use crate::edits::graft::publish::{PublishRequest, Published};
+use crate::edits::graft::{Caller, Step};
+use crate::edits::history::{Action, Request, normalize};
+use crate::edits::saved_tree::SavedTree;
+use crate::edits::tree_restore::{TreePlace, TreeRestore};
 use crate::error::Error;
 use crate::observer::ObserverKind;
 use indicatif::ProgressBar;
@@ -63,7 +64,7 @@ impl TreeAccess for Replicas<'_> {
         Ok(PastPath { is_root: path == Path::new("/"), path })
     }
 
-    /// Released versions undo the link itself without `--force`, and scripts may rely on that.
+    /// With `--cluster`, an undo reverts the link itself, also without `--force`.
     fn check_link(&self, _: &Path) -> Result<(), Error> {
         Ok(())
     }
@@ -197,8 +198,8 @@ impl Replicas<'_> {
     }
 
     /// Returns the status of the cluster, with the members as its leader sees them.
-    pub fn status(&self) -> Result<FullStatus, Error> {
-        let mut of_replica: Option<FullStatus> = None;
+    pub fn status(&self) -> Result<Status, Error> {
+        let mut of_replica: Option<Status> = None;
         let _ = Query::Status.ask(&self.site.observer_config(ObserverKind::Reader)?, &mut |json| {
             of_replica = serde_json::from_slice(json).ok();
             true
@@ -207,15 +208,15 @@ impl Replicas<'_> {
         let whole_tree = of_replica.is_none().then_some("/");
         let observer =
             RemoteTree::connect(self.site, ObserverKind::Reader, whole_tree.as_slice())?.observer;
-        let mut full = FullStatus::of(&observer);
+        let mut status = Status::examine(&observer);
         if let Some(replica) = of_replica {
-            full.take_tree_state(replica);
+            status.take_tree_state(replica);
         }
 
         let dial = move |replica, service: &str| observer.call_replica(replica, service);
-        if let Some(view) = MemberView::of_leader(&dial, &full.status) {
-            view.apply_to(&mut full);
+        if let Some(view) = MemberView::of_leader(&dial, &status) {
+            view.apply_to(&mut status);
         }
-        Ok(full)
+        Ok(status)
     }
 }

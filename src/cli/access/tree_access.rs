@@ -3,11 +3,11 @@
 use super::watch::WatchSource;
 use crate::admin::Daemon;
 use crate::admin::find_mount::PARTLY_IN_SIGHT;
-use crate::cluster::graft::publish::{PublishRequest, Published};
-use crate::cluster::graft::{Step, Summary};
-use crate::cluster::history::{Action, Output};
-use crate::cluster::saved_tree::SavedTree;
-use crate::cluster::tree_restore::{TreePlace, TreeRestore};
+use crate::edits::graft::publish::{PublishRequest, Published};
+use crate::edits::graft::{Step, Summary};
+use crate::edits::history::{Action, Output};
+use crate::edits::saved_tree::SavedTree;
+use crate::edits::tree_restore::{TreePlace, TreeRestore};
 use crate::error::Error;
 use indicatif::ProgressBar;
 use std::io;

@@ -2,7 +2,7 @@
 
 use crate::admin::{Daemon, Verb};
 use crate::backup::run::{ExcludePreview, TaskPreview};
-use crate::cli::{print, print_error};
+use crate::cli::print;
 use crate::error::Error;
 use crate::util::escape;
 use serde_json::json;
@@ -10,14 +10,9 @@ use serde_json::json;
 /// Prints the report, and returns whether all strategies are free of errors.
 pub fn run(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Error> {
     let faults: Vec<String> = daemon.request(Verb::BackupCheck, json!({ "host": node }))?;
-    let preview = || -> Result<Vec<TaskPreview>, Error> {
-        Ok(daemon.request_stream(Verb::BackupPreview, json!({ "host": node }))?.0)
-    };
-    let tasks = match node {
-        Some(_) => preview()?,
+    let tasks: Vec<TaskPreview> = match node {
         None if json => Vec::new(),
-        // An older daemon does not support the preview. Its errors must still be shown.
-        None => preview().inspect_err(|error| print_error(error.to_string())).unwrap_or_default(),
+        _ => daemon.request_stream(Verb::BackupPreview, json!({ "host": node }))?.0,
     };
     let text = match (json, node) {
         (true, None) => format!("{:#}", json!(faults)),

@@ -1,5 +1,4 @@
-//! `keepfs backup password`, `recovery-key`, `unlock`, `restic` and `login`: the credentials of a
-//! node's repository.
+//! `keepfs backup key`: the credentials of a node's repository.
 
 use super::names::{self, NodeArg};
 use crate::admin::{Daemon, NewKeyReply, ResticLogin, Verb};

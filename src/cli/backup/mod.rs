@@ -217,8 +217,6 @@ Examples:
     /// Show and change the passwords, recovery keys and logins of a node.
     #[command(subcommand)]
     Key(keys::KeyCommand),
-    #[command(flatten)]
-    KeyAlias(keys::KeyCommand),
 }
 
 impl BackupCommand {
@@ -243,7 +241,7 @@ impl BackupCommand {
             Self::Delete(args) => vec![&args.node],
             Self::Restore(args) => vec![&args.target],
             Self::Store(args) => vec![&args.node],
-            Self::Key(command) | Self::KeyAlias(command) => vec![command.node()],
+            Self::Key(command) => vec![command.node()],
             Self::Schedule(_) | Self::RebuildCatalog(_) | Self::Matrix => Vec::new(),
         }
     }
@@ -272,7 +270,7 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Status { node, allow_waiting, verbose } => {
             let is_healthy =
                 report::status(&daemon, node.as_deref(), args.json, *allow_waiting, *verbose)?;
-            report::check_quorum(&daemon) && is_healthy
+            report::check_quorum(&daemon)? && is_healthy
         }
         BackupCommand::List { node } => report::list(&daemon, node.as_deref(), args.json)?,
         BackupCommand::Ls { target, recursive } => {
@@ -307,11 +305,9 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Accept { target } => accept(&daemon, target, args.json)?,
         BackupCommand::Matrix => {
             let is_complete = report::matrix(&daemon, args.json)?;
-            report::check_quorum(&daemon) && is_complete
+            report::check_quorum(&daemon)? && is_complete
         }
-        BackupCommand::Key(what) | BackupCommand::KeyAlias(what) => {
-            keys::run(&daemon, what, args.json).map(|()| true)?
-        }
+        BackupCommand::Key(what) => keys::run(&daemon, what, args.json).map(|()| true)?,
     };
     Ok(if success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -5,7 +5,7 @@ use crate::backup::repair::rebuild::succession::Role;
 use crate::backup::repair::rebuild::{Action, Step};
 use crate::cli::{print, print_error};
 use crate::error::Error;
-use crate::mount::control::table;
+use crate::report::text::table;
 use crate::util::escape;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;

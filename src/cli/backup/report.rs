@@ -1,25 +1,23 @@
 //! The reporting subcommands of `keepfs backup`: `status`, `list`, `ls`, `verify` and `matrix`.
 
 use super::restore;
-use crate::admin::{AssessedRow, Daemon, ListedSnapshot, ReadHeader, StatusRow, Verb, VerifyEvent};
+use crate::admin::{Daemon, ReadHeader, SnapshotRow, Verb, VerifyEvent};
 use crate::backup::model::entry::{Entry, EntryKind};
-use crate::backup::model::stored_text::{OldStatus, report_fields};
 use crate::backup::read::verify::Report;
 use crate::backup::restore::{Frame, Output, receive};
-use crate::backup::run::bytes;
-use crate::backup::run::status::health::missing_host;
+use crate::backup::run::NodeStatus;
 use crate::backup::run::status::matrix::{Copy, Row, columns};
 use crate::backup::run::status::summary::Assessment;
 use crate::cli::print;
 use crate::error::Error;
-use crate::mount::control::table;
+use crate::report::text::table;
 use crate::util::escape;
 use crate::util::threads;
 use crate::util::units::age;
+use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -43,8 +41,8 @@ pub fn status(
         print(format!("{:#}\n", Value::from(rows)).as_bytes())?;
     } else if nodes.is_empty() {
         print(b"There are no backups yet; `keepfs backup schedule PATH` sets one up.\n")?;
-    } else if let Some(text) = as_table(&nodes).filter(|_| !is_verbose) {
-        print(text.as_bytes())?;
+    } else if !is_verbose {
+        print(as_table(&nodes).as_bytes())?;
     } else {
         print(nodes.iter().map(as_text).collect::<Vec<_>>().join("\n").as_bytes())?;
     }
@@ -53,51 +51,20 @@ pub fn status(
     Ok(nodes.iter().all(|node| passes(&node.assessment)))
 }
 
-fn request_status(daemon: &Daemon, node: Option<&str>) -> Result<Vec<AssessedRow>, Error> {
-    let rows: Vec<StatusReply> = daemon.request(Verb::BackupStatus, json!({ "host": node }))?;
-    let complete = |reply| match reply {
-        StatusReply::Assessed(assessed) => assessed,
-        StatusReply::Old(row) => assess_old(row),
-    };
-    Ok(rows.into_iter().map(complete).collect())
-}
-
-/// One node in the reply of a daemon of any release.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum StatusReply {
-    Assessed(AssessedRow),
-    Old(StatusRow),
-}
-
-/// Completes the reply of an older daemon, which sends only the text that the node's host wrote.
-fn assess_old(mut row: StatusRow) -> AssessedRow {
-    let old = OldStatus::decode(&row.status);
-    let assessment = Assessment {
-        is_healthy: old.is_healthy && row.is_here,
-        is_waiting: false,
-        activity: old.activity,
-        fields: report_fields(&row.status),
-        brief: None,
-    };
-
-    if !row.is_here {
-        let why = escape::message(missing_host(row.host.as_deref()));
-        row.status = format!("problem = {why}\n{}", row.status);
-    }
-    AssessedRow { row, assessment }
+fn request_status(daemon: &Daemon, node: Option<&str>) -> Result<Vec<NodeStatus>, Error> {
+    daemon.request(Verb::BackupStatus, json!({ "host": node }))
 }
 
 /// Prints an error and returns `false` if the daemon has no quorum, since its reports then show
-/// only the last known state. A daemon of release 0.1.2 rejects the request, and so passes.
-pub(super) fn check_quorum(daemon: &Daemon) -> bool {
-    let has_quorum = daemon.request(Verb::BackupQuorum, Value::Null).unwrap_or(true);
+/// only the last known state.
+pub(super) fn check_quorum(daemon: &Daemon) -> Result<bool, Error> {
+    let has_quorum: bool = daemon.request(Verb::BackupQuorum, Value::Null)?;
     if !has_quorum {
         crate::cli::print_error(
             "there is no quorum, so this report may be outdated; `keepfs status` has the cause",
         );
     }
-    has_quorum
+    Ok(has_quorum)
 }
 
 /// Calls `wait` and returns its result. On a terminal, shows the node's running task until then.
@@ -127,13 +94,13 @@ pub fn with_progress<T>(daemon: &Daemon, node: &str, wait: impl FnOnce() -> T) -
     outcome
 }
 
-/// Renders a row for each node, and the reasons below. Returns `None` if the daemon is too old.
-fn as_table(nodes: &[AssessedRow]) -> Option<String> {
+/// Renders a row for each node, and the reasons below.
+fn as_table(nodes: &[NodeStatus]) -> String {
     let mut rows = Vec::new();
     let mut notes = String::new();
 
-    for AssessedRow { row, assessment } in nodes {
-        let brief = assessment.brief.as_ref()?;
+    for row in nodes {
+        let brief = &row.assessment.brief;
         let (good, others): (Vec<_>, Vec<_>) = brief.copies.iter().partition(|it| it.1 == "ok");
         let mut copies = format!("{} of {}", good.len(), brief.copies.len());
         copies.extend(others.iter().map(|(holder, state)| format!(", {holder}={state}")));
@@ -147,7 +114,7 @@ fn as_table(nodes: &[AssessedRow]) -> Option<String> {
             if brief.copies.is_empty() { "-".into() } else { copies },
         ]);
 
-        let activity = assessment.activity.as_ref().map(|step| format!("running: {step}"));
+        let activity = row.assessment.activity.as_ref().map(|step| format!("running: {step}"));
         for note in brief.reasons.iter().chain(&activity) {
             notes += &format!("{}: {}\n", escape::line(&row.node), escape::line(note));
         }
@@ -155,20 +122,20 @@ fn as_table(nodes: &[AssessedRow]) -> Option<String> {
 
     let heading = ["NODE", "HEALTH", "HOST", "LAST GOOD", "NEXT RUN", "COPIES"];
     let gap = if notes.is_empty() { "" } else { "\n" };
-    Some(table(&heading, &rows, Vec::clone) + gap + &notes)
+    table(&heading, &rows, Vec::clone) + gap + &notes
 }
 
-fn as_text(AssessedRow { row, .. }: &AssessedRow) -> String {
+fn as_text(row: &NodeStatus) -> String {
     format!("node = {}\n{}", escape::line(&row.node), escape::lines(&row.status))
 }
 
-fn as_json(AssessedRow { row, assessment }: &AssessedRow) -> Value {
-    let mut value = assessment.fields.clone();
+fn as_json(row: &NodeStatus) -> Value {
+    let mut value = row.assessment.fields.clone();
     value["node"] = json!(row.node);
     value["host"] = json!(row.host);
     value["host_is_here"] = json!(row.is_here);
-    value["age_seconds"] = json!(assessment.brief.as_ref().and_then(|it| it.age_seconds));
-    value["healthy"] = json!(assessment.is_healthy);
+    value["age_seconds"] = json!(row.assessment.brief.age_seconds);
+    value["healthy"] = json!(row.assessment.is_healthy);
     value
 }
 
@@ -180,16 +147,16 @@ pub fn list(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Err
         return Ok(true);
     }
     let parse_error = |error: serde_json::Error| Error::Other(error.to_string());
-    let rows: Vec<ListedSnapshot> = serde_json::from_value(rows).map_err(parse_error)?;
+    let rows: Vec<SnapshotRow> = serde_json::from_value(rows).map_err(parse_error)?;
     let heading = ["NODE", "SNAPSHOT", "STATE", "KIND", "SIZE", "ADDED", "COPIES", "OF"];
-    let text = table(&heading, &rows, |ListedSnapshot { row, restic_host }| {
+    let text = table(&heading, &rows, |row| {
         let mut source = match (&row.dump, &row.command) {
             (Some(dump), Some(command)) => {
                 format!("{dump}: {}", command.replace(char::is_control, "?"))
             }
             _ => row.of.join(" "),
         };
-        let stated = restic_host.iter().map(crate::util::escape::line);
+        let stated = row.restic_host.iter().map(crate::util::escape::line);
         source.extend(stated.map(|host| format!(" on {host}")));
 
         // A task that a replica ran has that replica as its first copy.
@@ -204,8 +171,8 @@ pub fn list(daemon: &Daemon, node: Option<&str>, json: bool) -> Result<bool, Err
             row.snapshot.clone(),
             row.state.clone(),
             or_dash(&row.kind),
-            bytes(row.bytes),
-            bytes(row.added),
+            ByteSize(row.bytes).to_string(),
+            ByteSize(row.added).to_string(),
             or_dash(&row.copies.join(",")),
             source,
         ]
@@ -231,8 +198,11 @@ pub fn verify(daemon: &Daemon, target: &str, json: bool) -> Result<bool, Error> 
         print(format!("{other}: {}\n", Report::verdict(true)).as_bytes())?;
     }
     let verdict = Report::verdict(is_intact);
-    let summary =
-        format!("{snapshot}: {verdict}; {entries} entries, {}; {}\n", bytes(*read), state.name());
+    let summary = format!(
+        "{snapshot}: {verdict}; {entries} entries, {}; {}\n",
+        ByteSize(*read),
+        state.name()
+    );
     print(summary.as_bytes())?;
     Ok(is_intact)
 }
@@ -326,7 +296,7 @@ pub fn ls(daemon: &Daemon, target: &str, recursive: bool, json: bool) -> Result<
                 ));
                 Ok(())
             }
-            Frame::Data(_) => Ok(()),
+            Frame::Data(_) | Frame::Hole(_) => Ok(()),
         };
         match written.and_then(|()| if depth == 0 { out.flush() } else { Ok(()) }) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(!lost),
@@ -422,20 +392,5 @@ mod tests {
     fn formats_modes_like_ls() {
         let modes = [0o755, 0o4711, 0o2640, 0o1777].map(permissions);
         assert_eq!(modes, ["rwxr-xr-x", "rws--x--x", "rw-r-S---", "rwxrwxrwt"]);
-    }
-
-    #[test]
-    fn the_reply_of_an_older_daemon_is_judged_by_its_text_and_its_host() {
-        for (status, is_here, expected) in [
-            ("state = ok\nhost = a\n", true, true),
-            ("state = ok\nhost = a\n", false, false),
-            ("state = failed\nhost = a\n", true, false),
-        ] {
-            let reply = json!({"node": "web", "host": "a", "is_here": is_here, "status": status});
-            let Ok(StatusReply::Old(row)) = serde_json::from_value(reply) else { panic!() };
-            let node = assess_old(row);
-            assert_eq!(as_json(&node)["healthy"], expected, "{status}");
-            assert_eq!(as_text(&node).contains("its host a is unavailable"), !is_here);
-        }
     }
 }

@@ -92,7 +92,13 @@ pub fn run(daemon: &Daemon, site: &TargetArgs, args: &Args, json: bool) -> Resul
     let old =
         parse(&text).map_err(|fault| ScheduleError::InvalidFile { file: file.clone(), fault })?;
     let paths = |task: &Task| BTreeSet::from_iter(task.strategy.paths.clone());
-    let settings = |task: &Task| Strategy { paths: Vec::new(), ..task.strategy.clone() };
+    // The command has no flags for timeouts and for the walk, so a line may have any.
+    let settings = |task: &Task| Strategy {
+        paths: Vec::new(),
+        timeouts: Default::default(),
+        walk: Default::default(),
+        ..task.strategy.clone()
+    };
     let is_same = |old: &Task| old.name == new.name && paths(old) == paths(new);
     match old.iter().find(|old| is_same(old) || old.id() == new.id()) {
         Some(old) if is_same(old) && settings(old) == settings(new) => {}

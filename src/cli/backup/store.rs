@@ -7,12 +7,13 @@
 use super::names::{self, NodeArg};
 use super::store_script::{BeginError, ScriptEnd, ScriptRun};
 use crate::backup::model::manifest::Manifest;
+use crate::backup_api::streams::describe_failure;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
-use crate::cluster::streams::describe_failure;
 use crate::error::Error;
 use crate::util::atomic_file::PRIVATE;
-use crate::util::{escape, size};
+use crate::util::escape;
+use bytesize::ByteSize;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -257,7 +258,7 @@ fn report(
 
     let name = snapshot.map(|name| format!("@{name}")).unwrap_or_default();
     let place = copies.map(|all| format!(" on {}", all.join(", "))).unwrap_or_default();
-    escape::line(format!("stored {} as {node}{name}{place}", size::bytes(bytes))).to_string()
+    escape::line(format!("stored {} as {node}{name}{place}", ByteSize(bytes))).to_string()
 }
 
 fn explain(error: &io::Error) -> String {
@@ -276,7 +277,6 @@ fn explain(error: &io::Error) -> String {
 /// Explains an error of the mount at the beginning or the end of a run.
 fn explain_for_script(error: &io::Error) -> String {
     let cause = match error.raw_os_error() {
-        Some(libc::ENOTTY) => "the mount's daemon is older than 0.1.9: upgrade and restart it",
         Some(libc::ESRCH) => "keepfs was restarted while the command ran",
         Some(libc::ENOTDIR) => "the node's `backup` directory is gone: make it again",
         Some(libc::EBUSY) => "another host writes the node's `backup`, or too many copies are open",

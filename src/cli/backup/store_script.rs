@@ -1,10 +1,10 @@
 //! `keepfs backup store` for a node whose `backup` is a directory: runs a command, and has the
 //! mount store what it has written there as one snapshot.
 
+use crate::backup_api::delivered_files::CommandHash;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN};
 use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
-use crate::cluster::delivered_files::CommandHash;
 use crate::error::Error;
 use crate::mount::{Obstacle, OtherRun, RunSnapshot, attach_to_run, begin_run, end_run};
 use crate::util::escape;

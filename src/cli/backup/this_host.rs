@@ -3,9 +3,10 @@
 //! Another host of this name is known only where a mount here was refused its backups. Another
 //! certificate or domain proves nothing: one machine can have several, and can be renamed.
 
-use crate::admin::{Daemon, ReadHeader, StatusRow, Verb, find_mount};
+use crate::admin::{Daemon, ReadHeader, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
-use crate::backup::restore::SourceHost;
+use crate::backup::restore::{Details, SourceHost};
+use crate::backup::run::NodeStatus;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::util::machine;
@@ -40,19 +41,19 @@ pub(super) fn runs(daemon: &Daemon, node: &str) -> bool {
     node_host(daemon, node).is_some_and(|host| runs_here(daemon, &host))
 }
 
-/// Returns the host that runs `node`. A daemon of an earlier release cannot tell.
+/// Returns the host that runs `node`, or `None` if it has none or the daemon does not tell.
 fn node_host(daemon: &Daemon, node: &str) -> Option<IdentifiedHost> {
     daemon.request(Verb::BackupHost, json!({"host": node})).ok().flatten()
 }
 
 /// Returns a sentence that names both hosts, unless every snapshot was made of this host's files.
-pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<String>, Error> {
+pub(super) fn mismatch(
+    daemon: &Daemon,
+    header: &ReadHeader,
+    details: &Details,
+) -> Result<Option<String>, Error> {
     let here = this_host(daemon)?;
     let node = &header.manifest.host;
-    let Some(details) = &header.provenance.details else {
-        let source = unrecorded_host(daemon, header, &here, &header.manifest.writer)?;
-        return Ok(here.differs_from(&source));
-    };
 
     let namesake = LazyCell::new(|| known_namesake(daemon, node, &here.name));
     for source in &details.sources {
@@ -68,18 +69,26 @@ pub(super) fn mismatch(daemon: &Daemon, header: &ReadHeader) -> Result<Option<St
             return Ok(here.differs_from(&name));
         }
 
-        // A snapshot without a certificate is of a replica, or of a release that recorded none.
-        let is_foreign = match source.certificate {
-            Some(number) => Identity::Certificate(number) != identity(daemon) && namesake.is_some(),
-            None => *namesake == Some(Identity::Replica),
-        };
-        if is_foreign {
+        if is_of_namesake(source.certificate, identity(daemon), || *namesake) {
             return Ok(Some(format!(
                 "the files are those of another host that is also named {name}"
             )));
         }
     }
     Ok(None)
+}
+
+/// Returns whether a snapshot under the name of this host, whose identity is `own`, is another's.
+/// One without a `certificate` is of a replica, or of a release up to 0.1.8.
+fn is_of_namesake(
+    certificate: Option<u64>,
+    own: Identity,
+    namesake: impl FnOnce() -> Option<Identity>,
+) -> bool {
+    match certificate {
+        Some(number) => Identity::Certificate(number) != own && namesake().is_some(),
+        None => namesake() == Some(Identity::Replica),
+    }
 }
 
 /// Returns the host that runs `node`, if it is known to be another one that also has `name`.
@@ -90,10 +99,9 @@ fn known_namesake(daemon: &Daemon, node: &str, name: &str) -> Option<Identity> {
 
 /// Returns whether a mount here was refused the backups of `name`.
 fn was_refused(name: &str) -> bool {
-    let mut mounts =
-        find_mount::all().into_iter().filter_map(|it| find_mount::full_status(&it).ok());
+    let mut mounts = find_mount::all().into_iter().filter_map(|it| find_mount::status(&it).ok());
 
-    mounts.any(|full| full.status.name == name && full.host.refused_backups.is_some())
+    mounts.any(|status| status.name == name && status.host.refused_backups.is_some())
 }
 
 /// Returns the host of a snapshot that records only `writer`, the replica that received it.
@@ -104,7 +112,7 @@ fn unrecorded_host(
     writer: &str,
 ) -> Result<String, Error> {
     let node = json!({"host": header.manifest.host});
-    let rows: Vec<StatusRow> = daemon.request(Verb::BackupStatus, node)?;
+    let rows: Vec<NodeStatus> = daemon.request(Verb::BackupStatus, node)?;
 
     Ok(match rows.into_iter().next().and_then(|row| row.host) {
         // A replica receives the snapshots of observers, but not of other replicas.
@@ -204,6 +212,22 @@ fn compare_names(one: &str, other: &str) -> Likeness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_is_a_namesakes_only_if_that_is_known() {
+        let own = Identity::Certificate(1);
+        let other = Some(Identity::Certificate(2));
+
+        for (situation, certificate, namesake, expected) in [
+            ("this host has made it", Some(1), other, false),
+            ("the namesake has made it", Some(2), other, true),
+            ("this host may have several certificates", Some(2), None, false),
+            ("a replica has the name", None, Some(Identity::Replica), true),
+            ("a former owner of the name may have made it with 0.1.8", None, other, false),
+        ] {
+            assert_eq!(is_of_namesake(certificate, own, || namesake), expected, "{situation}");
+        }
+    }
 
     #[test]
     fn host_names_are_compared_as_far_as_both_go() {

@@ -1,4 +1,4 @@
-//! `keepfs bench`: measures the latency of file operations in a directory, from one process.
+//! `keepfs debug bench`: measures the latency of file operations in a directory, from one process.
 
 mod watch;
 

@@ -1,4 +1,4 @@
-//! `keepfs inspect`: describes a data directory offline.
+//! `keepfs debug inspect`: describes a data directory offline.
 
 use crate::error::Error;
 use crate::node::offline::{self, Inspection};

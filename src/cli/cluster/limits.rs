@@ -135,7 +135,6 @@ fn explain(error: io::Error, directory: &Path) -> Error {
         Some(libc::EPERM | libc::EACCES) => {
             "only root can, on a host that has no scope and does not squash root"
         }
-        Some(libc::EOPNOTSUPP) => "this needs feature level 5: upgrade all replicas",
         _ => return Error::file("change the quota of", directory)(error),
     };
     Error::Other(format!("cannot change the quota of {}: {remedy}", directory.display()))

@@ -2,7 +2,7 @@
 
 use crate::cli::access::{LockListing, TargetArgs};
 use crate::error::Error;
-use crate::mount::control::escaped;
+use crate::report::text::escaped;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -5,7 +5,7 @@ use crate::cli::at::AtArgs;
 use crate::cli::print_error;
 use crate::cluster::MemberStatus;
 use crate::error::Error;
-use crate::mount::control::members_table;
+use crate::report::text::members as members_table;
 use serde_json::{Value, json};
 use std::io::BufRead;
 use std::process::ExitCode;
@@ -113,11 +113,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 /// Requests a removal, prints its progress and its notes, and returns the resulting members.
 fn follow_removal(daemon: &Daemon, verb: Verb, arguments: Value) -> Result<Value, Error> {
-    let (reply, events): (Value, _) = daemon.request_events(verb, arguments)?;
-    // A daemon of an earlier release replies with the members.
-    if !reply.is_null() {
-        return Ok(reply);
-    }
+    let ((), events) = daemon.request_events(verb, arguments)?;
 
     let mut printed = None::<Instant>;
     for line in events.lines().map_while(Result::ok) {
@@ -149,6 +145,7 @@ fn request(command: &MemberCommand) -> (Verb, Value) {
         MemberCommand::Add { name, address } => {
             (Verb::MemberAdd, json!({"name": name, "address": address}))
         }
+        // Without `progress`, a daemon of 0.1.9 sends no events.
         MemberCommand::Remove { member, force } => {
             (Verb::MemberRemove, json!({"member": member, "force": force, "progress": true}))
         }

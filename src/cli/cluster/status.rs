@@ -5,9 +5,9 @@ use crate::admin::{Daemon, find_mount, start_hint};
 use crate::cli::access::TargetArgs;
 use crate::cli::at;
 use crate::cli::jobs::lock;
-use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, JudgedStatus, Kind, Problem, Verdict};
+use crate::cluster::Status;
 use crate::error::Error;
+use crate::report::problems::{self, JudgedStatus, Kind, Problem, Verdict};
 use crate::report::text;
 use crate::util::{escape, threads};
 use serde_json::{Value, json};
@@ -60,7 +60,7 @@ pub struct Args {
 /// What one mount or daemon has answered.
 struct Answer {
     at: PathBuf,
-    status: Result<FullStatus, Error>,
+    status: Result<Status, Error>,
     problems: Vec<Problem>,
     verdict: Verdict,
 }
@@ -80,8 +80,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
         let text = match &answer.status {
             _ if args.json => format!("{}\n", answer.to_json()),
-            Ok(full) => {
-                gap.to_owned() + &render(full, &answer.problems, args).replacen('\n', &place, 1)
+            Ok(status) => {
+                gap.to_owned() + &render(status, &answer.problems, args).replacen('\n', &place, 1)
             }
             Err(error) if args.check => {
                 format!("{gap}{}: {}\n", answer.verdict.word(), escape::line(error))
@@ -101,8 +101,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(if args.check { answers[0].verdict as u8 } else { has_failed.into() }))
 }
 
-fn render(full: &FullStatus, problems: &[Problem], args: &Args) -> String {
-    let mut verdict = text::verdict(full, problems);
+fn render(status: &Status, problems: &[Problem], args: &Args) -> String {
+    let mut verdict = text::verdict(status, problems);
     if let Some(worst) = problems.first().filter(|_| args.check) {
         // A notification has only the first line.
         verdict = verdict.replacen(": ", &format!(": {}; ", worst.message), 1);
@@ -111,11 +111,11 @@ fn render(full: &FullStatus, problems: &[Problem], args: &Args) -> String {
     if args.check && !args.verbose {
         return verdict;
     }
-    verdict + "\n" + &text::details(full, args.verbose)
+    verdict + "\n" + &text::details(status, args.verbose)
 }
 
 impl Answer {
-    fn new(at: PathBuf, status: Result<FullStatus, Error>) -> Answer {
+    fn new(at: PathBuf, status: Result<Status, Error>) -> Answer {
         let problems = status.as_ref().map(problems::find).unwrap_or_default();
         let verdict = match status {
             Ok(_) => Verdict::of(&problems),
@@ -126,7 +126,7 @@ impl Answer {
     }
 
     /// Judges the status that this process has gathered with `--cluster`.
-    fn of_cluster(status: FullStatus) -> Answer {
+    fn of_cluster(status: Status) -> Answer {
         let mut answer = Answer::new("/".into(), Ok(status));
 
         // This process only reads, and so has no session.
@@ -141,7 +141,7 @@ impl Answer {
 
     fn to_json(&self) -> Value {
         let mut object = match &self.status {
-            Ok(full) => json!(JudgedStatus::new(full, &self.problems)),
+            Ok(status) => json!(JudgedStatus::new(status, &self.problems)),
             Err(error) => return json!({"at": self.at, "error": error.to_string()}),
         };
         object["at"] = json!(self.at);
@@ -208,7 +208,7 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
 ///
 /// A mount answers any user who can read it; a daemon answers only root and its own user. A single
 /// word is taken as a daemon's name, unless it is a mount point or no daemon has that name.
-pub fn query_one(at: &Path) -> Result<FullStatus, Error> {
+pub fn query_one(at: &Path) -> Result<Status, Error> {
     let path = find_mount::resolve_with_timeout(at)?;
     let Some(mount) = find_mount::containing(&path) else {
         return Daemon::find(Some(at))?.status();
@@ -216,18 +216,17 @@ pub fn query_one(at: &Path) -> Result<FullStatus, Error> {
     match (at::is_name(at) && mount != path).then(|| Daemon::find(Some(at))) {
         Some(Ok(daemon)) => daemon.status(),
         Some(Err(error)) if !path.exists() => Err(error),
-        _ => find_mount::full_status(&mount),
+        _ => find_mount::status(&mount),
     }
 }
 
 /// Returns the status of every mount on this host, and of each daemon that has no mount.
-fn query_all() -> Vec<(PathBuf, Result<FullStatus, Error>)> {
+fn query_all() -> Vec<(PathBuf, Result<Status, Error>)> {
     let mut results: Vec<_> = find_mount::all()
         .into_iter()
-        .map(|mount| (mount.clone(), find_mount::full_status(&mount)))
+        .map(|mount| (mount.clone(), find_mount::status(&mount)))
         .collect();
-    let data =
-        |status: &Result<FullStatus, Error>| status.as_ref().ok().map(|s| s.status.data.clone());
+    let data = |status: &Result<Status, Error>| status.as_ref().ok().map(|s| s.data.clone());
     for daemon in Daemon::all() {
         let status = daemon.status();
         if let Some(data_dir) = data(&status)
@@ -242,31 +241,31 @@ fn query_all() -> Vec<(PathBuf, Result<FullStatus, Error>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::problems::cases::{self, Case};
     use crate::console::member_view::MemberView;
+    use crate::report::problems::cases::{self, Case};
 
     /// Returns what a process with `--cluster` makes of the answers of the leader `replica`.
-    fn seen_from_afar(replica: &FullStatus) -> Answer {
-        let mut full = cases::with(&[
+    fn seen_from_afar(replica: &Status) -> Answer {
+        let mut status = cases::with(&[
             ("name", json!("far")),
             ("role", json!("observer of a")),
-            ("quorum", json!(replica.status.quorum)),
+            ("quorum", json!(replica.quorum)),
             ("members", json!([])),
         ]);
-        full.take_tree_state(serde_json::from_value(json!(replica)).unwrap());
+        status.take_tree_state(serde_json::from_value(json!(replica)).unwrap());
 
         let view = json!({
             "host": "a", "is_complete": true, "round_trips": {}, "health": replica.health,
-            "members": replica.status.members, "stalled_disks": replica.health.stalled_disks,
+            "members": replica.members, "stalled_disks": replica.health.stalled_disks,
         });
-        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut full);
-        Answer::of_cluster(full)
+        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut status);
+        Answer::of_cluster(status)
     }
 
     #[test]
     fn the_whole_cluster_has_the_margin_of_its_leader_and_its_problems() {
         for case in Case::all() {
-            let answer = seen_from_afar(&case.full);
+            let answer = seen_from_afar(&case.status);
             let headline = text::headline(answer.status.as_ref().unwrap(), &answer.problems);
             assert!(headline.ends_with(case.margin()), "{headline}: {:?}", case.problem);
 
@@ -287,7 +286,7 @@ mod tests {
     #[test]
     fn the_status_reports_each_problem() {
         for case in Case::all() {
-            let text = text::verdict(&case.full, &problems::find(&case.full));
+            let text = text::verdict(&case.status, &problems::find(&case.status));
             let lines = Vec::from_iter(text.lines());
             assert!(lines[0].starts_with(&case.severity().to_uppercase()), "{text}");
             assert!(lines[0].ends_with(case.margin()), "{text}");
@@ -295,7 +294,7 @@ mod tests {
             assert!(lines[2].ends_with(&case.problem.remedy), "{text}");
 
             let expected = (case.fails("status"), json!(case.severity()));
-            let answer = Answer::new("/k".into(), Ok(case.full));
+            let answer = Answer::new("/k".into(), Ok(case.status));
             assert_eq!(
                 (answer.has_failed(), answer.to_json()["verdict"].take()),
                 expected,

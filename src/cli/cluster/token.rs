@@ -5,10 +5,10 @@ use crate::cli::at::AtArgs;
 use crate::config::Span;
 use crate::error::Error;
 use crate::limits::HOSTS_PER_TOKEN_MAX;
-use crate::mount::control::table;
 use crate::node::Scope;
 use crate::peers::identity::Token;
 use crate::peers::identity::token::PREFIX;
+use crate::report::text::table;
 use crate::util::input;
 use clap::builder::PossibleValue;
 use serde_json::json;
@@ -160,7 +160,7 @@ fn listing(rows: &[TokenRow]) -> String {
 /// Returns the id of a token, given either the token or its hexadecimal id.
 fn parse_token_id(text: &str) -> Result<u64, Error> {
     let text = input::pasted(text);
-    if text.starts_with(PREFIX) {
+    if text.contains(PREFIX) {
         return Ok(text.parse::<Token>()?.sealed.claims.id);
     }
     u64::from_str_radix(text, 16).map_err(|_| {

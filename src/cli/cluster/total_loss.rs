@@ -3,14 +3,15 @@
 use crate::admin::find_mount;
 use crate::backup::recovery::{NodeReport, Progress, Recovery, Report, Source, TreeChoice};
 use crate::cli::{print, print_error};
-use crate::config::{DaemonConfig, Flags};
+use crate::config::{Config, Flags};
 use crate::disk::permissions;
 use crate::disk::seed::RecoveredSeed;
 use crate::error::Error;
-use crate::mount::control::table;
 use crate::node::KEY_FILE;
 use crate::peers::identity::Keyring;
-use crate::util::{escape, size};
+use crate::report::text::table;
+use crate::util::escape;
+use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -48,7 +49,7 @@ pub struct Args {
 pub fn run(args: &Args, data: &Path) -> Result<ExitCode, Error> {
     let data = &find_mount::resolved(data)?;
     RecoveredSeed::check(data)?;
-    let settings = DaemonConfig::examine_daemon(None, Flags::default())?.config.core;
+    let settings = Config::examine_daemon(None, Flags::default())?.config;
     let keyring = read_key(args.key.clone().or(settings.key), data)?;
     let credentials = args.bucket_credentials.clone().or(settings.bucket_credentials);
     let sources = args.from.iter().map(|place| Source::open(place, credentials.as_deref()));
@@ -155,8 +156,8 @@ impl ProgressDisplay {
 
     fn print_line(&self) {
         if self.bar.is_hidden() {
-            let done = size::bytes(self.bar.position());
-            let all = size::bytes(self.bar.length().unwrap_or_default());
+            let done = ByteSize(self.bar.position());
+            let all = ByteSize(self.bar.length().unwrap_or_default());
             print_error(format_args!("{}: {done} of {all}", self.bar.message()));
         }
     }

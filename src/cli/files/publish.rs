@@ -4,11 +4,11 @@ use super::check;
 use crate::admin::find_mount;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
-use crate::cluster::graft::Summary;
-use crate::cluster::graft::publish::{
+use crate::edits::graft::Summary;
+use crate::edits::graft::publish::{
     Exclusions, NewNode, PublishRequest, Published, Source, SourceEntry, check_limits,
 };
-use crate::cluster::graft::remarks::{DeadLink, Remarks};
+use crate::edits::graft::remarks::{DeadLink, Remarks};
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
 use crate::util::{escape, input};

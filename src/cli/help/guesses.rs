@@ -19,7 +19,7 @@ impl Guess {
 
 const ATOMIC: &str = "`keepfs role DIR --atomic` makes a directory atomic";
 
-const GUESSES: [Guess; 14] = [
+const GUESSES: [Guess; 16] = [
     Guess { words: "atomic", advice: ATOMIC },
     Guess {
         words: "restore revert rollback",
@@ -39,6 +39,8 @@ const GUESSES: [Guess; 14] = [
     Guess { words: "get set list delete remove", advice: "for files, see `keepfs file --help`" },
     Guess { words: "log logs", advice: "see `keepfs history PATH`, or `journalctl -u keepfs`" },
     Guess { words: "login ui web", advice: "`keepfs console login` opens the web console" },
+    Guess { words: "import export cut-over", advice: "see `keepfs zookeeper --help`" },
+    Guess { words: "inspect bench", advice: "see `keepfs debug --help`" },
     Guess { words: "quota", advice: "`keepfs limits DIR` shows and sets a quota" },
     Guess { words: "version", advice: "use `keepfs --version`" },
 ];

@@ -3,7 +3,7 @@
 mod guesses;
 mod wrap;
 
-use crate::cluster::problems::Verdict;
+use crate::report::problems::Verdict;
 use clap::Command;
 use clap::error::ErrorKind;
 use std::io::{self, IsTerminal, Write};
@@ -84,12 +84,7 @@ pub(super) fn grouped(root: Command) -> Command {
     }
     template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
 
-    root.help_template(template).mut_subcommand("backup", |backup| {
-        let keys = backup.find_subcommand("key").expect("`backup key` exists").clone();
-        let hide =
-            |all: Command, key: &Command| all.mut_subcommand(key.get_name(), |it| it.hide(true));
-        keys.get_subcommands().fold(backup, hide)
-    })
+    root.help_template(template)
 }
 
 #[cfg(test)]
@@ -103,10 +98,10 @@ mod tests {
         let listed = Vec::from_iter(GROUPS.iter().flat_map(|group| group.commands).copied());
         assert!(listed.len() <= 30);
 
-        let families = ["file", "zookeeper", "debug"].map(|it| root.find_subcommand(it).unwrap());
+        let file = root.find_subcommand("file").unwrap();
         let footer = root.get_after_help().unwrap().to_string();
         for name in root.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name) {
-            let is_in_family = families.iter().any(|it| it.find_subcommand(name).is_some());
+            let is_in_family = file.find_subcommand(name).is_some();
             let is_in_footer = footer.contains(&format!("keepfs {name} "));
             assert!(listed.contains(&name) || is_in_family || is_in_footer, "{name}");
         }

@@ -5,10 +5,10 @@ use super::runner::exit_code::UNAVAILABLE;
 use crate::admin::find_mount;
 use crate::cli::access::TargetArgs;
 use crate::cli::{print_error, refused_mount};
-use crate::cluster::problems;
 use crate::error::Error;
 use crate::mount::seal;
 use crate::procfs::mountinfo::{self, MountInfo};
+use crate::report::problems;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! `keepfs role --atomic` and `--no-atomic`.
 
 use crate::admin::find_mount;
-use crate::client::{ATOMIC_XATTR, WRITERS_LEVEL};
+use crate::client::ATOMIC_XATTR;
 use crate::error::Error;
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 use std::path::Path;
@@ -19,16 +19,6 @@ pub struct AtomicArgs {
 }
 
 impl AtomicArgs {
-    /// Fails unless every host can take part.
-    pub fn check(&self, mount: &Path) -> Result<(), Error> {
-        let Some(root) = self.atomic.then(|| find_mount::root_mount(mount)).flatten() else {
-            return Ok(());
-        };
-
-        let level = find_mount::status(&root)?.check_level(WRITERS_LEVEL);
-        level.map_err(|why| Error::Other(format!("cannot make a directory atomic: {why}")))
-    }
-
     pub fn apply(&self, directory: &Path) -> Result<(), Error> {
         let set = |value| setxattr(directory, ATOMIC_XATTR, value, XattrFlags::empty());
         if self.atomic {

@@ -128,7 +128,6 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let failed = |error| role_error(&args.directory, error);
     let mount = find_mount::containing(&directory);
     let mount = mount.ok_or_else(|| failed(rustix::io::Errno::OPNOTSUPP.into()))?;
-    args.atomic.check(&mount)?;
     args.access.check(&mount, &directory)?;
 
     let changes_role = !xattrs.is_empty() || args.reregister || args.no_reregister;

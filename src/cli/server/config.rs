@@ -1,6 +1,6 @@
 //! `keepfs config`: prints a sample configuration file.
 
-use crate::config::DaemonConfig;
+use crate::config;
 use crate::error::Error;
 use std::process::ExitCode;
 
@@ -13,6 +13,6 @@ Example:
 pub struct Args {}
 
 pub fn run(_: &Args) -> Result<ExitCode, Error> {
-    crate::cli::print(DaemonConfig::sample().as_bytes())?;
+    crate::cli::print(config::sample().as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -64,7 +64,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     )?;
     install_file(
         &under_root(share.join("doc/keepfs/keepfs.toml")),
-        config::DaemonConfig::sample().as_bytes(),
+        config::sample().as_bytes(),
         0o644,
     )?;
     for (shell, path) in COMPLETIONS {

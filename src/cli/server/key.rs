@@ -172,8 +172,8 @@ fn warn_of_cut_off(keyring: &Keyring) -> Result<bool, Error> {
 
     let Some(CutOff { observers, unknown }) = Daemon::all().iter().find_map(ask) else {
         print_error(
-            "cannot tell which observers this step cuts off: no replica of this cluster, of 0.1.8 \
-             or later, answers on this host",
+            "cannot tell which observers this step cuts off: no replica of this cluster answers \
+             on this host",
         );
         return Ok(true);
     };
@@ -236,7 +236,7 @@ fn renew(site: &TargetArgs) -> Result<ExitCode, Error> {
 /// further step would cut them off from each other.
 fn check_copied(path: &Path) -> Result<(), Error> {
     let file = path.canonicalize().map_err(Error::file("find", path))?;
-    let key_of = |daemon: &Daemon| daemon.status().ok()?.status.key?.canonicalize().ok();
+    let key_of = |daemon: &Daemon| daemon.status().ok()?.key?.canonicalize().ok();
     let Some(daemon) = Daemon::all().into_iter().find(|it| key_of(it).as_ref() == Some(&file))
     else {
         return Ok(());
@@ -245,10 +245,10 @@ fn check_copied(path: &Path) -> Result<(), Error> {
     let began = Instant::now();
     loop {
         sleep(REPORT_DELAY);
-        let full = daemon.status()?;
+        let status = daemon.status()?;
         // The last report of a replica outlasts its stop.
-        let running = full.status.members.iter().filter(|member| member.reachable);
-        let differing = running.filter(|it| full.health.differing_keys.contains(&it.name));
+        let running = status.members.iter().filter(|member| member.reachable);
+        let differing = running.filter(|it| status.health.differing_keys.contains(&it.name));
 
         let others = Vec::from_iter(differing.map(|it| it.name.as_str())).join(", ");
         if others.is_empty() {
@@ -266,7 +266,7 @@ fn check_copied(path: &Path) -> Result<(), Error> {
 pub fn create_if_missing(path: &Path) -> Result<(), Error> {
     match write_new(path) {
         Err(Error::File { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
-            // Releases up to 0.1.4 left the file empty after a kill or on a full disk.
+            // A data directory of 0.1.4 or earlier can have an empty file, from a failed start.
             if path.metadata().is_ok_and(|file| file.len() == 0) {
                 std::fs::remove_file(path).map_err(Error::file("remove", path))?;
                 return write_new(path);

@@ -128,8 +128,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let config = &settings.current;
     daemon::init_process(config);
     warn_of_unused(args, config);
-    if settings.http.listener().is_some() || settings.zookeeper.listener().is_some() {
-        daemon::raise_fd_limit(&settings);
+    if config.http_listener().is_some() || config.zookeeper_listener().is_some() {
+        daemon::raise_fd_limit(config);
     }
     let stop = signals::subscribe(settings.loader.is_some())?;
     let options = options(args, config)?;
@@ -148,9 +148,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let state = State::open(&state)?;
     refused_mount::clear(state.path());
     // A port that is in use must be reported before the enrollment spends a token.
-    let port = HttpPort::open(&settings.http)?;
+    let port = HttpPort::open(config)?;
     let point = find_mount::resolved_mount_point(&mount)?;
-    let kept = Predecessors::find(state.path(), settings.restarts.persistent_mount, Some(&point))?;
+    let kept = Predecessors::find(state.path(), config.persistent_mount, Some(&point))?;
     let observer_config = observer_config(args, config, &state, relaxed)?;
     let certificate = observer_config.certificate.clone();
     let observer = Observer::start_resuming(observer_config, kept.session())?;
@@ -213,23 +213,31 @@ fn warn_of_unused(args: &Args, config: &Config) {
         );
     }
 
-    let used = Config {
-        name: config.name.clone(),
-        mount_options: config.mount_options.clone(),
-        allow_other: config.allow_other,
-        inotify: config.inotify,
-        op_timeout: config.op_timeout,
-        session_timeout: config.session_timeout,
-        visibility_timeout: config.visibility_timeout,
-        // The other timeouts are validated against these two.
-        election_timeout: config.election_timeout,
-        heartbeat: config.heartbeat,
-        log: config.log.clone(),
-        ..Config::default()
-    };
-    for name in used.differences(config) {
+    for name in Config::default().differences(config).iter().filter(|name| !is_used(name)) {
         log::warn!("{name} applies only to replicas; `keepfs mount` ignores it");
     }
+}
+
+/// Returns whether an observer uses this setting.
+fn is_used(setting: &str) -> bool {
+    const NAMES: [&str; 13] = [
+        "allow_other",
+        "inotify",
+        "log",
+        "log_format",
+        "lost_lock",
+        "mount_options",
+        "name",
+        "op_timeout",
+        "persistent_mount",
+        "session_timeout",
+        "visibility_timeout",
+        // The other timeouts are validated against these two.
+        "election_timeout",
+        "heartbeat",
+    ];
+
+    NAMES.contains(&setting) || setting.starts_with("http") || setting.starts_with("zookeeper")
 }
 
 /// Returns the mount options. Their `others` list the observer-only options in mount(8) syntax.
@@ -259,7 +267,7 @@ fn observer_config(
     relaxed: bool,
 ) -> Result<ObserverConfig, Error> {
     let cluster = args.dir.is_some().then(|| input::pasted(&args.cluster));
-    let addresses = cluster.filter(|cluster| !cluster.starts_with(TOKEN_PREFIX));
+    let addresses = cluster.filter(|cluster| !cluster.contains(TOKEN_PREFIX));
     let token = match (&args.token_file, cluster.filter(|_| addresses.is_none())) {
         (Some(_), Some(_)) => {
             return Err(Error::Configuration("give either a token or --token-file".into()));
@@ -285,7 +293,7 @@ fn read_token(file: &Path) -> Result<String, Error> {
     let unreadable = |error: std::io::Error| invalid(error.to_string());
     let text = input::read_text(file, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
     let token = input::pasted(&text);
-    if !token.starts_with(TOKEN_PREFIX) {
+    if !token.contains(TOKEN_PREFIX) {
         return Err(invalid("it has no token: run `keepfs token --role observer`".into()));
     }
     if secret_file::is_exposed(&file.metadata().map_err(unreadable)?) {
@@ -296,7 +304,7 @@ fn read_token(file: &Path) -> Result<String, Error> {
 
 /// Starts the ZooKeeper listener, if one is configured. It shares the mount's session.
 fn listen(observer: &Observer, settings: &Settings<'_>) -> Result<Option<DeferredServer>, Error> {
-    let Some(listener) = settings.zookeeper.listener() else { return Ok(None) };
+    let Some(listener) = settings.current.zookeeper_listener() else { return Ok(None) };
     if observer.tree().squashes_root() {
         log::warn!("an observer cannot serve ZooKeeper clients while root_squash is set");
     }
@@ -419,7 +427,7 @@ fn stop_mount(
     settings: &Settings<'_>,
     signal: i32,
 ) {
-    let hands_over = signals::is_restart(signal) && settings.restarts.persistent_mount;
+    let hands_over = signals::is_restart(signal) && settings.current.persistent_mount;
     if hands_over {
         observer.prepare_restart();
     }
@@ -436,8 +444,8 @@ fn start_mount(
     predecessor: Option<Predecessor>,
 ) -> Result<MountHandle, Error> {
     let client = Arc::new(observer.clone());
-    let lost_lock = settings.restarts.lost_lock;
-    if !settings.restarts.persistent_mount {
+    let lost_lock = settings.current.lost_lock;
+    if !settings.current.persistent_mount {
         return Mount::start_with(client, config, lost_lock);
     }
 

@@ -6,7 +6,6 @@ use crate::disk::permissions;
 use crate::error::Error;
 use crate::mount::options::{Options, split};
 use crate::node::TOKEN_PREFIX;
-use crate::util::input;
 use crate::util::threads;
 use crossbeam_channel::{after, bounded, select};
 use std::fs;
@@ -21,8 +20,7 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns whether a mount(8) source names a cluster (a token or addresses), not a local daemon.
 pub fn is_cluster(source: &str) -> bool {
-    input::pasted(source).starts_with(TOKEN_PREFIX)
-        || (!source.starts_with('/') && source.contains(':'))
+    source.contains(TOKEN_PREFIX) || (!source.starts_with('/') && source.contains(':'))
 }
 
 /// Converts the mount options in `text` to arguments of `keepfs mount`.
@@ -62,7 +60,7 @@ pub fn mount(cluster: &str, source: &str, point: &Path, arguments: &[String]) ->
     let mut command = Command::new(program);
     command.arg0("keepfs").arg("mount").args(arguments);
     // A token is a secret and must not appear in the mount table.
-    if !input::pasted(cluster).starts_with(TOKEN_PREFIX) {
+    if !cluster.contains(TOKEN_PREFIX) {
         command.args(["--source", source]);
     }
     command.arg(cluster).arg(point);

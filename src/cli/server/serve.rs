@@ -1,6 +1,6 @@
 //! `keepfs serve`: runs a replica from flags, environment variables and a configuration file.
 
-use crate::config::{DaemonConfig, Examined, Flags};
+use crate::config::{Config, Examined, Flags};
 use crate::daemon::reload::Settings;
 use crate::daemon::{self, check_settings};
 use crate::error::Error;
@@ -93,7 +93,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    let examine = || DaemonConfig::examine_daemon(args.config.as_deref(), args.flags());
+    let examine = || Config::examine_daemon(args.config.as_deref(), args.flags());
     let Examined { config, mut problems } = match examine() {
         Ok(examined) => examined,
         Err(error) => {
@@ -104,7 +104,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     if args.check {
         return Ok(check_settings::run(&config, problems));
     }
-    daemon::logging::set_format(config.logging.log_format);
+    daemon::logging::set_format(config.log_format);
     check_settings::check_settings(&config, &mut problems);
     if let Some(code) = check_settings::report(&problems) {
         return Ok(code);

@@ -76,8 +76,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         .set("lost_lock", args.lost_lock.as_ref())
         .set("http", args.http.as_ref())
         .set("zookeeper", args.zookeeper.as_ref());
-    let mut loaded = check_settings::load_for_process(args.config.as_deref(), flags)?;
-    let config = &mut loaded.core;
+    let mut config = check_settings::load_for_process(args.config.as_deref(), flags)?;
     if let Some(data) = &config.data {
         find_mount::check_not_nested(&args.dir, data)?;
     }
@@ -87,7 +86,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         Some(data) => data,
         None => config::default_data(&mount)?,
     };
-    check_no_other_cluster(config, &mount, &data)?;
+    check_no_other_cluster(&config, &mount, &data)?;
     find_mount::check_not_nested(&mount, &data)?;
     permissions::create_directory(&data)?;
 
@@ -111,7 +110,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     config.validate()?;
     let key = config.key.clone().unwrap_or_else(|| data.join(KEY_FILE));
     let advertised = config.advertise.clone().unwrap_or(listen);
-    let settings = Settings::fixed(loaded);
+    let settings = Settings::fixed(config);
     daemon::run(settings, || announce(&mount, &data, &advertised, &key))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -5,9 +5,6 @@
 //! drop its cached state, and continues from there. Events for one reader, such as the loss of its
 //! session, are delivered in order between the batches and are never dropped.
 
-#[doc(hidden)]
-pub use crate::compat::cluster_feed::*;
-
 use super::Event;
 use crate::tree::{Batch, Zxid};
 use parking_lot::{Condvar, Mutex};

@@ -16,15 +16,15 @@ type Visitor<'a> = &'a mut dyn FnMut(&mut Past, &Record) -> io::Result<bool>;
 
 /// A past tree with the means to move it further back.
 pub(crate) struct Rewinder<'a> {
-    pub(super) store: &'a dyn HistoryStore,
+    pub(crate) store: &'a dyn HistoryStore,
     pub past: Past,
     /// Called with the zxid reached after each block. An error cancels the work.
     pub progress: &'a dyn Fn(Zxid) -> io::Result<()>,
     /// `None` if the whole tree is reverted.
-    pub(super) focused: Option<Focused>,
+    pub(crate) focused: Option<Focused>,
 }
 
-pub(super) struct Focused {
+pub(crate) struct Focused {
     present: Tree,
     foci: Vec<Focus>,
 }

@@ -26,7 +26,7 @@ pub(crate) enum WhenError {
     OutOfRange,
 }
 
-pub(super) fn now() -> Stamp {
+pub(crate) fn now() -> Stamp {
     Timestamp::now().as_nanosecond() as Stamp
 }
 
@@ -65,7 +65,7 @@ impl When {
     }
 
     /// Returns whether the entry with this zxid and timestamp had been applied by then.
-    pub(super) fn includes(self, zxid: Zxid, stamp: Stamp) -> bool {
+    pub(crate) fn includes(self, zxid: Zxid, stamp: Stamp) -> bool {
         match self {
             When::Zxid(last) => zxid <= last,
             When::Time(time) => stamp <= time,

@@ -1,11 +1,11 @@
 //! The routes that all pages use: the long poll for changes, and tickets for downloads.
 
-use crate::cluster::problems;
 use crate::console::call::Call;
 use crate::console::health;
 use crate::console::reply::{self, Reply};
 use crate::console::route::Route;
 use crate::console::token::Role;
+use crate::report::problems;
 use serde::{Deserialize, Serialize};
 
 pub(super) const ROUTES: &[Route] =

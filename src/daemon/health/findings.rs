@@ -5,13 +5,13 @@ use super::peer_faults::{PeerFaults, Position};
 use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
+use crate::cluster::Status;
 use crate::cluster::health::{
     AgentRefusal, BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health,
     HealthSource, HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
-use crate::cluster::history::FullStatus;
 use crate::cluster::metrics::MetricSource;
-use crate::cluster::problems;
+use crate::report::problems;
 use crate::tree::Zxid;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::former;
@@ -34,16 +34,12 @@ pub(super) struct Report {
     pub disk: Option<DiskSpace>,
     pub lost_mount: Option<LostMount>,
     pub wrong_key_file: Option<WrongKeyFile>,
-    /// `None` from an earlier release.
-    pub key_ids: Option<Vec<String>>,
+    pub key_ids: Vec<String>,
     pub listener: Option<ListenerOffer>,
-    #[serde(default)]
     pub settings: SharedSettings,
     /// The links to and from this replica that carry nothing, also those of stopped peers.
-    #[serde(default)]
     pub blocked_links: Vec<BlockedLink>,
     pub applied: Option<Zxid>,
-    #[serde(default)]
     pub clones: Vec<ClonedHost>,
 }
 
@@ -202,7 +198,7 @@ impl HealthSource for Findings {
         let mut reports = self.reports.lock();
         reports.retain(|_, received| received.at.elapsed() < REPORT_LIFETIME);
         let own = |setting: &str| reports.get(&self.name)?.report.settings.get(setting);
-        let own_keys = reports.get(&self.name).and_then(|it| it.report.key_ids.as_ref());
+        let own_keys = reports.get(&self.name).map(|it| &it.report.key_ids);
         for (member, Received { report, faults, .. }) in reports.iter() {
             faults.report(member, &mut health);
             health.clones.extend(report.clones.iter().cloned());
@@ -211,11 +207,9 @@ impl HealthSource for Findings {
             health.lost_mounts.extend(report.lost_mount.clone());
             health.wrong_key_files.extend(report.wrong_key_file.clone());
 
-            if let Some(ids) = &report.key_ids {
-                let differs = own_keys.is_some_and(|own| own != ids);
-                health.rotating_key.extend((ids.len() > 1).then(|| member.clone()));
-                health.differing_keys.extend(differs.then(|| member.clone()));
-            }
+            let differs = own_keys.is_some_and(|own| *own != report.key_ids);
+            health.rotating_key.extend((report.key_ids.len() > 1).then(|| member.clone()));
+            health.differing_keys.extend(differs.then(|| member.clone()));
 
             for (setting, value) in &report.settings {
                 if own(setting).is_some_and(|own| conflict(setting, own, value)) {
@@ -237,9 +231,9 @@ fn conflict(setting: &str, one: &str, other: &str) -> bool {
 
 impl MetricSource for Findings {
     fn render(&self) -> String {
-        let full = FullStatus::of(&*self.cluster);
-        let page = problems::metrics(&problems::find(&full));
+        let status = Status::examine(&*self.cluster);
+        let page = problems::metrics(&problems::find(&status));
 
-        if full.status.is_of_observer() { page } else { page + &full.health.metrics() }
+        if status.is_of_observer() { page } else { page + &status.health.metrics() }
     }
 }

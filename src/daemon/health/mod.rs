@@ -29,7 +29,7 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const ENSEMBLE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long an observer waits after a failed registration. Earlier releases refuse all of them.
+/// How long an observer waits after a failed registration.
 const REGISTRATION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A running monitor. Drop it before its mount stops, which it would report as lost.

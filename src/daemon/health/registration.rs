@@ -64,7 +64,7 @@ pub(crate) struct Registration {
     pub mount: PathBuf,
     pub dial: Dial,
     /// The signers at the last registration. They are not sent again while that is in vain: a
-    /// replica of an earlier release records none, and a running clone would overwrite them.
+    /// running clone would overwrite them.
     pub sent_signers: Arc<Mutex<Vec<SignerId>>>,
     /// This machine's host name.
     pub machine: String,
@@ -117,9 +117,7 @@ impl Registration {
 
         let stays = |mut record: Record| {
             let is_shared = || observers::session_count(&self.cluster.tree(), own.key) > 1;
-            if record.signers != own.signers
-                && *self.sent_signers.lock() == signers
-                && (record.signers.is_empty() || is_shared())
+            if record.signers != own.signers && *self.sent_signers.lock() == signers && is_shared()
             {
                 record.signers.clone_from(&own.signers);
             }

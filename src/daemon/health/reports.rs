@@ -46,7 +46,7 @@ impl Reporter {
             disk: self.disk_space(),
             lost_mount: findings.lost_mount(),
             wrong_key_file: findings.wrong_key_file.lock().clone(),
-            key_ids: Some(self.node.bulk().keyring().ids()),
+            key_ids: self.node.bulk().keyring().ids(),
             listener: Some(self.listener.clone()),
             settings: self.settings.clone(),
         };
@@ -64,7 +64,7 @@ impl Reporter {
                 Some(mut call) => call.send(&report).map(|()| call),
                 None => SERVICE.open(|service| self.node.bulk().call(id, service), &report),
             };
-            // A peer refuses the call while it starts, or if it runs an earlier release.
+            // A peer refuses the call while it starts.
             self.calls.extend(sent.map(|call| (id, call)));
         }
     }

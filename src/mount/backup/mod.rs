@@ -42,7 +42,7 @@ pub(crate) mod snapshots;
 pub(crate) mod spool;
 pub(crate) mod stream;
 
-use crate::cluster::streams::ORDERS;
+use crate::backup_api::streams::ORDERS;
 use crate::tree::{Ino, Kind, Tree};
 
 /// Returns NAME for the stream or directory `/backup/node/NAME/backup`.

@@ -6,13 +6,11 @@
 
 mod listings;
 
-pub use crate::report::rows::limits as limits_json;
-pub use crate::report::text::{escaped, members as members_table, status as status_text, table};
 pub use listings::{Listings, Text};
 
 use crate::cluster::Cluster;
-use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, JudgedStatus};
+use crate::cluster::Status;
+use crate::report::problems::{self, JudgedStatus};
 use crate::report::rows;
 use crate::report::text;
 use crate::tree::Ino;
@@ -111,10 +109,10 @@ impl ControlFile {
     /// tree.
     pub fn render(self, cluster: &dyn Cluster) -> Vec<u8> {
         match self {
-            ControlFile::Status => text::full_status(&FullStatus::of(cluster)),
+            ControlFile::Status => text::status(&Status::examine(cluster)),
             ControlFile::StatusJson => {
-                let full = FullStatus::of(cluster);
-                rows::json(&JudgedStatus::new(&full, &problems::find(&full)))
+                let status = Status::examine(cluster);
+                rows::json(&JudgedStatus::new(&status, &problems::find(&status)))
             }
             ControlFile::Members => text::members(&cluster.status().members),
             ControlFile::Leader => text::leader(&cluster.status()),

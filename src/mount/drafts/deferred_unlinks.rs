@@ -35,7 +35,7 @@ pub(in crate::mount) struct DeferredUnlink {
     pub is_inherited: bool,
 }
 
-#[derive(Default, Encode, Decode)]
+#[derive(Encode, Decode)]
 pub(in crate::mount) struct SavedUnlinks {
     unlinks: Vec<SavedUnlink>,
     reads: VecDeque<(u32, Ino)>,

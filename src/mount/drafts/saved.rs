@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 /// The handle of each draft's successor, by its own handle.
-#[derive(Default, Encode, Decode)]
+#[derive(Encode, Decode)]
 pub(in crate::mount) struct Successors(BTreeMap<u64, u64>);
 
-/// What releases before 0.1.9 do not save.
-#[derive(Default, Encode, Decode)]
+/// The rest of each draft, and the reports of those that were not saved.
+#[derive(Encode, Decode)]
 pub(in crate::mount) struct DraftDetails {
     by_handle: BTreeMap<u64, Details>,
     unsaved: Vec<SavedUnsaved>,

@@ -4,8 +4,8 @@
 //! rename is one change of a znode. If it is left behind instead, it becomes a znode itself.
 
 use crate::cluster::Failure;
-use crate::cluster::graft::explain;
 use crate::cluster::health::paths::Paths;
+use crate::edits::graft::explain;
 use crate::mount::MountCore;
 use crate::procfs::last_close::KILLED;
 use crate::procfs::processes::Ending;
@@ -27,7 +27,7 @@ const EDITORS_KEPT_FOR: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub(in crate::mount) struct ScratchFiles(Mutex<BTreeMap<Ino, Fate>>);
 
-#[derive(Default, Encode, Decode)]
+#[derive(Encode, Decode)]
 pub(in crate::mount) struct SavedScratchFiles(BTreeMap<Ino, Fate>);
 
 #[derive(Clone, Copy, PartialEq, Encode, Decode)]

@@ -313,7 +313,7 @@ impl Ephemerals {
 
     /// Submits the removal of the entry, retrying until it commits or the session ends.
     fn end_entry(&self, Entry { parent, name }: Entry, Occupant { ino, session }: Occupant) {
-        let command = self.core.cluster.tree().lowered(Command::EndEntry { parent, name, ino });
+        let command = Command::EndEntry { parent, name, ino };
         self.core.pending.releases.release(session, (ino, 0), command, Box::new(|| ()));
     }
 

@@ -72,8 +72,7 @@ impl PausedHolders {
     pub fn adopt(&mut self) {
         for GuardAction { signal, cause, .. } in self.holdings.actions() {
             let seen = Sighting { pid: signal.pid, at: Duration::from_nanos(signal.at) };
-            // A guard of release 0.1.5 records no cause, and continues its own processes.
-            if signal.effect == SignalEffect::Stopped && cause.session != SessionId::NONE {
+            if signal.effect == SignalEffect::Stopped {
                 let running = running(Some(seen));
                 if cause.method == Method::Signals && !running.is_empty() {
                     self.pause_of(cause.session).adopt_stopped(seen.pid);

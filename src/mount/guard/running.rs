@@ -36,14 +36,8 @@ impl RunningGuard {
 
         let device = arguments.next()?.into_owned();
         let daemon = arguments.next()?.parse().ok()?;
-        // Release 0.1.5 has the mount point here.
-        let protection = Protection::from_str(&arguments.next()?, false);
-        Some(RunningGuard {
-            pid,
-            device,
-            daemon,
-            protection: protection.unwrap_or(Protection::Signals),
-        })
+        let protection = Protection::from_str(&arguments.next()?, false).ok()?;
+        Some(RunningGuard { pid, device, daemon, protection })
     }
 
     /// Returns the top processes of the commands and jobs that the end of the mount would end.

@@ -3,8 +3,8 @@
 use super::Truncation;
 use super::grant::Grant;
 use super::strategy_save::StrategySave;
-use crate::cluster::snapshots::Snapshot;
-use crate::cluster::streams::StreamSource;
+use crate::backup_api::snapshots::Snapshot;
+use crate::backup_api::streams::StreamSource;
 use crate::mount::backup::spool::files::SpoolFile;
 use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::backup::spool::state::BusyGuard;

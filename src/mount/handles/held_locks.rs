@@ -70,7 +70,7 @@ impl Handles {
         self.holdings().remove(RecordId::Wait(call));
     }
 
-    pub(crate) fn add_holding(&self, mut lock: FileLock) {
+    fn add_holding(&self, mut lock: FileLock) {
         let mut table = self.table.lock();
         if !table.record_users(lock.fh) {
             return;

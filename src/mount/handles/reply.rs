@@ -1,4 +1,4 @@
-//! A common reply type for OPEN and CREATE.
+//! The reply to OPEN and CREATE, which share their handlers.
 
 use crate::mount::kernel::attr::GENERATION;
 use fuser::{Errno, FileAttr, FileHandle, FopenFlags, ReplyCreate, ReplyOpen};

@@ -9,7 +9,7 @@ use super::held_locks::HeldLock;
 use super::notes::Note;
 use super::strategy_save::{SaveProgress, StrategySave};
 use super::{Closing, FreshHandle, Handle, HandleKind, Handles, OpenInode, Table, Truncation};
-use crate::cluster::snapshots::Snapshot;
+use crate::backup_api::snapshots::Snapshot;
 use crate::mount::backup::spool::spill::SpillRight;
 use crate::mount::commands::Opener;
 use crate::mount::control::Text;
@@ -34,7 +34,7 @@ pub(in crate::mount) struct SpillRights(HashMap<u64, SpillRight>);
 #[derive(Default, Encode, Decode)]
 pub(in crate::mount) struct HandleDetails(HashMap<u64, Details>);
 
-/// The fields of a [`Handle`] that releases before 0.1.9 do not save.
+/// The fields of a [`Handle`] that come near the end of the saved state.
 #[derive(Default, Encode, Decode)]
 struct Details {
     reads_draft_of: Option<u64>,
@@ -121,17 +121,13 @@ impl Handles {
         &self,
         saved: SavedHandles,
         mut commands: HashMap<u64, Opener>,
-        spill_rights: Option<SpillRights>,
+        SpillRights(spill_rights): SpillRights,
         HandleDetails(mut details): HandleDetails,
     ) {
         let mut table = self.table.lock();
         for handle in saved.0 {
-            let spill_right = match &spill_rights {
-                Some(SpillRights(all)) => all.get(&handle.fh).copied().unwrap_or(SpillRight::None),
-                None => SpillRight::Anywhere,
-            };
-            let guessed = Details { writes_in_place: !handle.is_fresh, ..Details::default() };
-            let details = details.remove(&handle.fh).unwrap_or(guessed);
+            let spill_right = spill_rights.get(&handle.fh).copied().unwrap_or(SpillRight::None);
+            let details = details.remove(&handle.fh).unwrap_or_default();
 
             table.restore(commands.remove(&handle.fh), spill_right, handle, details);
         }

@@ -6,14 +6,15 @@
 //! read-only mount refuses. Closing the descriptor cancels the request. A [`PublishRequest`] is too
 //! large for an ioctl, so it is written to the descriptor first.
 
-use crate::cluster::graft::Caller;
-use crate::cluster::graft::publish::{PublishRequest, Publisher};
-use crate::cluster::graft::remarks::Remarks;
-use crate::cluster::history::{Output, Request, Viewer, normalize};
+use crate::edits::graft::Caller;
+use crate::edits::graft::publish::{PublishRequest, Publisher};
+use crate::edits::graft::remarks::Remarks;
+use crate::edits::history::{Output, Request, Viewer, normalize};
 use crate::limits::PUBLISHED_BYTES_MAX;
 use crate::mount::MountCore;
+use crate::mount::kernel::write_reply::WriteReply;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use fuser::{Errno, ReplyWrite};
+use fuser::Errno;
 use parking_lot::Mutex;
 use rustix::ioctl::{NoArg, Opcode, Setter, ioctl, opcode};
 use std::collections::{BTreeMap, VecDeque};
@@ -159,7 +160,7 @@ impl Requests {
     }
 
     /// Handles a WRITE to the request file.
-    pub fn upload(&self, uid: u32, fh: u64, data: &[u8], reply: ReplyWrite) {
+    pub fn upload(&self, uid: u32, fh: u64, data: &[u8], reply: WriteReply) {
         let mut uploads = self.uploads.lock();
         let begin = || Some(Upload { bytes: Vec::new(), _user: self.admit(uid)? });
         let Some(mut upload) = uploads.remove(&fh).or_else(begin) else {

@@ -3,8 +3,9 @@
 //! A tree is built for the path that a request needs, so one view can have several.
 
 use super::VIEW_MAX;
-use crate::cluster::history::{When, past_at};
+use crate::cluster::history::When;
 use crate::cluster::{Cluster, clock};
+use crate::edits::history::past_at;
 use crate::mount::pending::blocking_pool::BlockingPool;
 use crate::tree::Zxid;
 use crate::tree::history::{Focus, Past};

@@ -14,7 +14,7 @@ pub(crate) struct GuardAction {
     pub was_told_to_stop: bool,
 }
 
-/// The part of an action that release 0.1.5 has too.
+/// What was done to which process, and when.
 #[derive(Clone, Encode, Decode)]
 pub(crate) struct Signal {
     pub pid: u32,
@@ -32,8 +32,7 @@ pub(crate) struct Cause {
     pub method: Method,
 }
 
-/// The stored form of some actions. A release ignores the lists that it does not know, and leaves
-/// them empty: 0.1.5 has only the first, and 0.1.7 the first two.
+/// The stored form of some actions: one list for each of their fields.
 #[derive(Default, Encode, Decode)]
 pub(super) struct StoredActions {
     signals: Vec<Signal>,
@@ -51,11 +50,7 @@ impl StoredActions {
     }
 
     pub fn into_actions(self) -> Vec<GuardAction> {
-        let unknown = Cause { session: SessionId::NONE, lock: None, method: Method::Signals };
-        let causes = self.causes.into_iter().chain(std::iter::repeat(unknown));
-        let told_to_stop = self.told_to_stop.into_iter().chain(std::iter::repeat(false));
-
-        let all = self.signals.into_iter().zip(causes).zip(told_to_stop);
+        let all = self.signals.into_iter().zip(self.causes).zip(self.told_to_stop);
         all.map(|((signal, cause), told)| GuardAction { signal, cause, was_told_to_stop: told })
             .collect()
     }

@@ -49,9 +49,9 @@ pub(crate) struct Header {
     pub needs_cleanup: bool,
     /// The time of the last signal that a daemon has logged.
     pub logged_until: u64,
-    /// Whether blocking requests for locks outlast an outage. Release 0.1.5 has padding here.
+    /// Whether blocking requests for locks outlast an outage.
     pub keeps_waits: bool,
-    /// The daemons that have started after a crash since the lease ended. From release 0.1.7 on.
+    /// The daemons that have started after a crash since the lease ended.
     pub late_starts: u8,
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct OpenFile {
     pub opener: u32,
     /// Whether `keepfs lock` watches its lock, and ends its own job.
     pub is_job: bool,
-    /// Whether the keeper has failed a write. Release 0.1.5 has the slot's zero padding here.
+    /// Whether the keeper has failed a write.
     pub has_failed_write: bool,
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct HeldTicket {
     pub is_guarded: bool,
     /// Whether its last close was by an exit, or there was none yet: `open` may still fail.
     pub closed_by_exit: bool,
-    /// Its queue. Release 0.1.5 has the slot's zero padding from here on.
+    /// Its queue, once its process or its taker is recorded.
     pub directory: Option<Ino>,
     /// The script that took it, if that may be signaled. Never set together with `process`: a slot
     /// has room for only one.

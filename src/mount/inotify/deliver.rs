@@ -199,7 +199,7 @@ impl Replayer {
     /// Overriding an entry would detach the mounts at or below it. Above such a mount, only events
     /// that need no overlay are delivered.
     fn build_overlay(&mut self, event: &Event, action: &Action) -> Option<Overlay> {
-        let mut paths = action.paths().map(actions::Path::from_root);
+        let mut paths = action.paths().map(actions::Path::absolute);
         let Some(path) = paths.find(|path| self.submounts.touch(path)) else {
             return Some(event.scene());
         };
@@ -227,7 +227,7 @@ impl Replayer {
                 .any(|(now, expected)| now == expected && now.0 == *place);
             is_unchanged || self.pending.has_later_event(*number, place)
         };
-        let remainder = event.clone().as_far_as(is_valid)?;
+        let remainder = event.clone().restricted_to(is_valid)?;
         let is_in_remainder =
             |(at, _): &Binding| remainder.outcome().iter().any(|(place, _)| place == at);
         Some((remainder.clone(), names.into_iter().filter(is_in_remainder).collect()))

@@ -281,7 +281,7 @@ impl Event {
     ///
     /// A rename with one valid side becomes a removal or a creation. Returns `None` if nothing is
     /// left.
-    pub fn as_far_as(self, mut is_valid: impl FnMut(&EntryKey) -> bool) -> Option<Event> {
+    pub fn restricted_to(self, mut is_valid: impl FnMut(&EntryKey) -> bool) -> Option<Event> {
         let valid: Vec<bool> = self.outcome().iter().map(|(place, _)| is_valid(place)).collect();
         match (self, &valid[..]) {
             (whole, held) if held.iter().all(|holds| *holds) => Some(whole),

@@ -73,7 +73,7 @@ use std::time::{Duration, Instant};
 use watchers::Watchers;
 
 /// Delay before a new file that is still empty is reported as closed, if its creator reports no
-/// close: a daemon, a ZooKeeper client, or a mount below feature level 6.
+/// close: a daemon or a ZooKeeper client.
 const EMPTY_CLOSE_DELAY: Duration = Duration::from_millis(50);
 /// Maximum time for which events are batched while no watcher is known.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(50);

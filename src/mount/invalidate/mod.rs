@@ -236,7 +236,7 @@ fn inotify_input(
             _ => inotify::ReplayInput::Foreign(event),
         };
         inotify::events(applied, &tree, |event| {
-            input.extend(event.as_far_as(within).filter(is_held).map(with_origin));
+            input.extend(event.restricted_to(within).filter(is_held).map(with_origin));
         });
     }
     input

@@ -13,7 +13,7 @@
 //!
 //! The connection, the lookup counts (`mount/journal.rs`), the holders of locks
 //! (`mount/holdings/file.rs`) and the cache's zxid (`notes`) are kept current, so they survive a
-//! crash. They share the version of the keeper's protocol, which every later release must speak.
+//! crash. They share the version of the keeper's protocol, which the next release must speak.
 //! The rest is saved at SIGTERM, with its own version (`mount/saved.rs`). All of it is in memory,
 //! and ends with the boot. The daemon notes the keeper's replies for the root (`root`) in a file
 //! that only its own keepers get.

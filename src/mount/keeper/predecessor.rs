@@ -5,12 +5,12 @@ use super::process::CHECK_INTERVAL;
 use super::protocol::{Contact, Description, MountRequest};
 use crate::cluster::kept_session::KeptSession;
 use crate::error::Error;
-use crate::mount::saved::SavedMount;
+use crate::mount::saved::{SavedMount, TooOld};
 use crate::mount::{JobRegistry, guard};
 use crate::procfs::{mountinfo, processes};
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long a start waits for the previous daemon to exit.
@@ -47,6 +47,8 @@ impl Predecessors {
     ///
     /// A new session ends the old one. Unless all sessions are resumed, this therefore waits for
     /// the jobs of the previous daemon to stop.
+    ///
+    /// Fails with [`Error::Refused`] if that daemon is too old. Its mounts stay with their keepers.
     pub fn find(
         state: &Path,
         is_persistent: bool,
@@ -55,12 +57,17 @@ impl Predecessors {
         let jobs = JobRegistry::within(state);
         let sockets = fs::read_dir(state.join(DIRECTORY)).into_iter().flatten().flatten();
         let sockets = Vec::from_iter(sockets.map(|entry| entry.path()));
+
+        // A refusal must come before any mount is ended, or has its locks voided.
+        let contact = |socket| Predecessor::at(socket).map_err(|error| failure(socket, error));
+        let contacted = sockets.iter().map(PathBuf::as_path).map(contact);
+        let contacted = contacted.collect::<Result<Vec<_>, _>>()?;
+
         let mut found = Predecessors::default();
         let mut resumed = 0;
-
-        for socket in &sockets {
-            let failed = |error| Error::file("take over the mount of the keeper at", socket)(error);
-            let Some(kept) = Predecessor::at(socket).map_err(failed)? else {
+        for (socket, kept) in sockets.iter().zip(contacted) {
+            let failed = |error| failure(socket, error);
+            let Some(kept) = kept else {
                 let _ = fs::remove_file(socket);
                 continue;
             };
@@ -96,6 +103,19 @@ impl Predecessors {
     pub fn session(&self) -> Option<KeptSession> {
         self.primary.as_ref()?.session
     }
+}
+
+/// Returns the error for the user if the mount of the keeper at `socket` cannot be taken over.
+fn failure(socket: &Path, error: io::Error) -> Error {
+    if !TooOld::is_cause_of(&error) {
+        return Error::file("take over the mount of the keeper at", socket)(error);
+    }
+
+    Error::Refused(format!(
+        "the keeper at {} holds the mount of a keepfs older than 0.1.9: start 0.1.9 as the step \
+         between, or end the mount with `keepfs stop`",
+        socket.display()
+    ))
 }
 
 /// Counts a start after a crash, and returns whether too many have gone by without a lease. Each
@@ -139,7 +159,7 @@ impl Predecessor {
             let is_late = Instant::now() >= deadline;
             match contact.greeting.patience_left {
                 Some(left) if is_late || !processes::is_alive(daemon) => {
-                    return Ok(Some(Predecessor::new(contact, Instant::now() + left)));
+                    return Predecessor::new(contact, Instant::now() + left).map(Some);
                 }
                 None if is_late => {
                     return Err(io::Error::other(format!("process {daemon} still serves it")));
@@ -149,20 +169,24 @@ impl Predecessor {
         }
     }
 
-    fn new(contact: Contact, expires: Instant) -> Predecessor {
+    fn new(contact: Contact, expires: Instant) -> io::Result<Predecessor> {
         contact.shared.holdings.update_header(|header| header.successor = std::process::id());
 
         let notes = &contact.shared.notes;
-        let saved = notes.state().and_then(|state| SavedMount::decode(&state));
-        let saved = saved.inspect_err(|error| {
-            let point = contact.greeting.mount.point.display();
-            log::warn!("{point}: {error}; continuing as after a crash");
-        });
+        let saved = match notes.state().and_then(|state| SavedMount::decode(&state)) {
+            Ok(saved) => Some(saved),
+            Err(error) if TooOld::is_cause_of(&error) => return Err(error),
+            Err(error) => {
+                let point = contact.greeting.mount.point.display();
+                log::warn!("{point}: {error}; continuing as after a crash");
+                None
+            }
+        };
 
-        let session = saved.as_ref().ok().filter(|_| !notes.is_expired()).and_then(|it| it.session);
+        let session = saved.as_ref().filter(|_| !notes.is_expired()).and_then(|it| it.session);
         let session = session.or(contact.shared.holdings.header().session);
-        let session = session.filter(|_| saved.is_ok() || !is_restart_loop(&contact));
-        Predecessor { contact, saved: saved.ok(), session, expires }
+        let session = session.filter(|_| saved.is_some() || !is_restart_loop(&contact));
+        Ok(Predecessor { contact, saved, session, expires })
     }
 
     pub(in crate::mount) fn mount(&self) -> &Description {

@@ -3,6 +3,7 @@
 use super::protocol::{self, Contact, EXPIRE, Greeting, RETIRE, Shared};
 use super::root::Root;
 use super::stand_in::{REVIEW_INTERVAL, StandIn};
+use crate::mount::adapter;
 use crate::mount::kernel::root_note::RootReplies;
 use crate::mount::kernel::{KernelNotifier, Pages};
 use crate::mount::pending::request_timeout;
@@ -11,6 +12,7 @@ use crate::procfs::processes;
 use crate::tree::Ino;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, bounded};
+use fuser::Notifier;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -55,6 +57,7 @@ struct KeeperProcess {
     listener: UnixListener,
     clients: Vec<UnixStream>,
     kernel: Arc<KernelNotifier>,
+    resender: Notifier,
     phase: Phase,
     /// Disconnects when the attributes are invalidated.
     invalidated: Option<Receiver<()>>,
@@ -79,6 +82,7 @@ pub(crate) fn run(socket: &Path) -> io::Result<()> {
     let device = shared.device.try_clone()?.into();
     let mut keeper = KeeperProcess {
         kernel: Arc::new(KernelNotifier::resume(device, Ino(greeting.mount.root), false)),
+        resender: adapter::notifier(&shared.device)?,
         daemon: processes::pidfd(greeting.daemon).ok(),
         unanswered,
         root_note,
@@ -133,7 +137,7 @@ impl KeeperProcess {
                 // A thread of the dead daemon is in an invalidation, which waits for a request.
                 // That request may already have taken effect, so no successor may get it.
                 self.start_waiting(None)?;
-                let _ = self.kernel.resend();
+                let _ = self.resender.resend();
                 self.start_failing()?;
             }
             Phase::Served { dying_since } if processes::is_dying(self.greeting.daemon) => {
@@ -141,7 +145,7 @@ impl KeeperProcess {
             }
             Phase::Waiting { until, .. } if Instant::now() >= *until => self.start_failing()?,
             Phase::Waiting { closes: closes @ None, .. } if self.daemon.iter().all(is_readable) => {
-                if self.kernel.resend().is_ok() {
+                if self.resender.resend().is_ok() {
                     let closes = closes.insert(Closes::after_crash(&self.shared.holdings));
                     // A saved state means that no daemon has read a request since.
                     if self.shared.notes.state()?.is_empty() {
@@ -165,7 +169,7 @@ impl KeeperProcess {
         let mount = &self.greeting.mount;
         let _ = self.kernel.invalidate_inode(Ino(mount.root), Pages::Keep);
 
-        let mut closes = closes.filter(|_| can_resend(&self.kernel));
+        let mut closes = closes.filter(|_| can_resend(&self.resender));
         let waits = closes.as_mut().map(|closes| std::mem::take(&mut closes.time_left));
         let max_wait = mount.request_timeout.map(request_timeout::max_wait);
         let (done, invalidated) = bounded(0);
@@ -260,7 +264,7 @@ impl KeeperProcess {
         }
 
         let stand_in = self.stand_in.as_mut().expect("the daemon has left");
-        let time_left = stand_in.hand_over(&self.kernel)?;
+        let time_left = stand_in.hand_over(&self.resender)?;
         let time_left = bincode::encode_to_vec(time_left, bincode::config::standard());
 
         successor.set_nonblocking(false)?;
@@ -281,8 +285,8 @@ impl KeeperProcess {
 }
 
 /// Asks the kernel by trying. No process may hold a request, so that none is moved.
-fn can_resend(kernel: &KernelNotifier) -> bool {
-    kernel.resend().is_ok()
+fn can_resend(resender: &Notifier) -> bool {
+    resender.resend().is_ok()
 }
 
 fn is_readable(source: impl AsFd) -> bool {

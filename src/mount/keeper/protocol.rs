@@ -2,13 +2,14 @@
 //!
 //! The keeper sends one byte, the [`VERSION`], with the descriptors of [`Shared`] attached, and
 //! then a [`Greeting`] as one line of JSON. The client can send [`EXPIRE`] and [`RETIRE`]. The
-//! keeper echoes each when it is done. From 0.1.5 on, the echo of the latter is followed by the
-//! [`TimeLeft`] of the resent requests, in bincode.
+//! keeper echoes each when it is done. The echo of the latter is followed by the [`TimeLeft`] of
+//! the resent requests, in bincode.
 
 use super::notes::Notes;
 use crate::mount::holdings::HoldingsFile;
 use crate::mount::options::Options;
-use crate::mount::pending::request_timeout::{self, TimeLeft};
+use crate::mount::pending::request_timeout::TimeLeft;
+use crate::mount::saved::TooOld;
 use crate::util::short_path::with_short_path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
@@ -25,10 +26,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The version of the protocol, the journals, the holdings and the header of the notes. Version 1
-/// lacks the holdings.
+/// The version of the protocol, the journals, the holdings and the header of the notes.
 const VERSION: u8 = 2;
-/// Voids the saved locks. Without holdings, also fails the calls with which jobs check locks.
+/// Voids the saved locks. Without a session, also fails the calls with which jobs check locks.
 pub(super) const EXPIRE: u8 = b'e';
 /// Makes the keeper exit.
 pub(super) const RETIRE: u8 = b'r';
@@ -101,8 +101,7 @@ pub(crate) struct Description {
     pub generation: u64,
     /// How long requests wait for a daemon.
     pub patience: Duration,
-    /// The kernel's timeout for this connection. Release 0.1.4 did not record it.
-    #[serde(default = "request_timeout::current")]
+    /// The kernel's timeout for this connection.
     pub request_timeout: Option<Duration>,
 }
 
@@ -144,7 +143,7 @@ pub(crate) struct Retired {
 }
 
 impl Contact {
-    /// Connects to a keeper of this user.
+    /// Connects to a keeper of this user. Fails with [`TooOld`] if it speaks an earlier protocol.
     pub fn open(socket: &Path) -> io::Result<Contact> {
         let stream = with_short_path(socket, |short| UnixStream::connect(short))?;
         check_user(&stream)?;
@@ -153,11 +152,12 @@ impl Contact {
     }
 
     pub(super) fn receive(stream: UnixStream) -> io::Result<Contact> {
-        let Parcel { version, mut files } = receive_files(&stream)?;
-        if version == 1 {
-            files.push(HoldingsFile::create()?.file);
+        let Parcel { version, files } = receive_files(&stream)?;
+        if version < VERSION {
+            return Err(io::Error::other(TooOld));
         }
-        let (1 | VERSION, Ok([device, lookups, readers, notes, holdings])) =
+
+        let (VERSION, Ok([device, lookups, readers, notes, holdings])) =
             (version, <[File; DESCRIPTORS]>::try_from(files))
         else {
             let why = format!("it speaks protocol {version}, and this keepfs {VERSION}");

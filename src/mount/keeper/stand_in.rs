@@ -16,14 +16,13 @@ use super::root::{Purpose, Root};
 use crate::mount::LockStatus;
 use crate::mount::holdings::{HeldTicket, Holdings, LockKind, Place, Record};
 use crate::mount::journal::Journal;
-use crate::mount::kernel::KernelNotifier;
 use crate::mount::kernel::device::{self, WRITE_BYTES_MAX};
 use crate::mount::pending::request_timeout::{RESENT, TimeLeft};
 use crate::mount::saved::Closes;
 use crate::procfs::processes::{self, is_being_killed};
 use crate::procfs::sighting::Sighting;
 use crate::tree::Ino;
-use fuser::INodeNo;
+use fuser::{INodeNo, Notifier};
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -264,9 +263,9 @@ impl StandIn {
     }
 
     /// Returns the held requests to the kernel's queue.
-    pub fn hand_over(&mut self, kernel: &KernelNotifier) -> io::Result<TimeLeft> {
+    pub fn hand_over(&mut self, resender: &Notifier) -> io::Result<TimeLeft> {
         if !self.held.is_empty() {
-            kernel.resend()?;
+            resender.resend()?;
         }
 
         let mut time_left = TimeLeft::default();

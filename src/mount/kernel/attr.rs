@@ -96,19 +96,21 @@ pub fn system_time(time: Time) -> SystemTime {
 }
 
 /// Converts a time from `utimensat`.
-///
-/// fuser 0.18 decodes a time before the epoch as `-(seconds) - nanoseconds`, while the kernel means
-/// `-(seconds) + nanoseconds`. This function corrects that.
 pub fn time_to_set(time: TimeOrNow) -> TimeOrStamp {
     let time = match time {
         TimeOrNow::Now => return TimeOrStamp::Stamp,
         TimeOrNow::SpecificTime(time) => time,
     };
-    let seconds = |span: Duration| i64::try_from(span.as_secs()).unwrap_or(i64::MAX);
-    TimeOrStamp::Time(match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => Time::new(seconds(after), after.subsec_nanos()),
-        Err(before) => Time::new(-seconds(before.duration()), before.duration().subsec_nanos()),
-    })
+
+    let nanoseconds = match time.duration_since(UNIX_EPOCH) {
+        Ok(after) => after.as_nanos() as i128,
+        Err(before) => -(before.duration().as_nanos() as i128),
+    };
+
+    // The fraction counts forward, also before the epoch.
+    let second = Duration::from_secs(1).as_nanos() as i128;
+    let seconds = nanoseconds.div_euclid(second) as i64;
+    TimeOrStamp::Time(Time::new(seconds, nanoseconds.rem_euclid(second) as u32))
 }
 
 #[cfg(test)]
@@ -116,12 +118,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_before_the_epoch_round_trips_through_fuser() {
-        // The kernel sends 1.75 seconds before the epoch as -2 s + 250,000,000 ns.
-        let as_fuser_reads_it = UNIX_EPOCH - Duration::new(2, 250_000_000);
-        let set = time_to_set(TimeOrNow::SpecificTime(as_fuser_reads_it));
-        let time = Time::new(-2, 250_000_000);
-        assert_eq!(set, TimeOrStamp::Time(time));
-        assert_eq!(system_time(time), UNIX_EPOCH - Duration::new(1, 750_000_000));
+    fn a_time_is_stored_as_the_kernel_has_sent_it() {
+        let cases = [
+            (UNIX_EPOCH + Duration::new(1, 750_000_000), Time::new(1, 750_000_000)),
+            (UNIX_EPOCH, Time::new(0, 0)),
+            (UNIX_EPOCH - Duration::new(0, 1), Time::new(-1, 999_999_999)),
+            (UNIX_EPOCH - Duration::new(1, 750_000_000), Time::new(-2, 250_000_000)),
+            (UNIX_EPOCH - Duration::from_secs(2), Time::new(-2, 0)),
+        ];
+
+        for (given, stored) in cases {
+            assert_eq!(time_to_set(TimeOrNow::SpecificTime(given)), TimeOrStamp::Time(stored));
+            assert_eq!(system_time(stored), given);
+        }
+    }
+
+    #[test]
+    fn a_time_beyond_the_range_of_the_tree_becomes_its_limit() {
+        let cases = [
+            (UNIX_EPOCH - Duration::from_secs(1 << 63), Time::new(i64::MIN, 0)),
+            (UNIX_EPOCH + Duration::from_secs(i64::MAX as u64), Time::new(i64::MAX, 0)),
+        ];
+
+        for (given, stored) in cases {
+            assert_eq!(time_to_set(TimeOrNow::SpecificTime(given)), TimeOrStamp::Time(stored));
+        }
     }
 }

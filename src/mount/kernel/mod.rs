@@ -1,8 +1,8 @@
 //! The daemon's model of the kernel's state, and the notifications that invalidate it.
 //!
 //! [`KernelCache`] tracks what the kernel may have cached and which directory locks it holds.
-//! [`KernelNotifier`] writes notifications directly to `/dev/fuse`, because `fuser` neither
-//! supports `FUSE_NOTIFY_INC_EPOCH` nor reports whether the kernel had the invalidated object.
+//! [`KernelNotifier`] writes notifications directly to `/dev/fuse`, because fuser does not report
+//! whether the kernel had the invalidated object.
 
 pub(crate) mod attr;
 mod deferral;
@@ -19,6 +19,7 @@ mod referenced;
 pub(crate) mod root_note;
 pub(crate) mod unlinked_attrs;
 mod unlinked_pins;
+pub(crate) mod write_reply;
 
 use crate::tree::{Ino, Name};
 use bincode::{Decode, Encode};
@@ -35,8 +36,6 @@ use std::sync::{Arc, OnceLock};
 // `enum fuse_notify_code` of `include/uapi/linux/fuse.h`.
 const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
-/// Available since Linux 6.9.
-const RESEND: i32 = 7;
 /// Available since Linux 6.16.
 const INC_EPOCH: i32 = 8;
 /// Available since Linux 6.18.
@@ -173,11 +172,6 @@ impl KernelNotifier {
         };
         kernel.supports_prune = kernel.prune(None).is_ok();
         kernel
-    }
-
-    /// Puts all requests that were read and not answered back at the head of the kernel's queue.
-    pub(crate) fn resend(&self) -> io::Result<()> {
-        self.send(RESEND, [&[]; 3]).map(drop)
     }
 
     /// Invalidates the inode's attributes and optionally its pages. Blocks on page locks, but on no

@@ -20,7 +20,7 @@ use super::{Locks, Range};
 use crate::cluster::release_queue::Key;
 use crate::mount::Caller;
 use crate::procfs::lock_fds::{self, ReadOnlyFd, SavedFd};
-use crate::tree::{Ino, LockMode, LockOwner};
+use crate::tree::{Ino, LockOwner};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::RawFd;
@@ -98,22 +98,12 @@ impl CloseDetector {
 }
 
 impl Locks {
-    /// Determines the kind of lock before the caller starts waiting, so that a later `flock` grant
-    /// needs no `/proc` access. Then calls `on_done`.
-    pub(super) fn classify_lock(
-        self: &Arc<Self>,
-        locker: Caller,
-        (range, mode): (Range, LockMode),
-        on_done: impl FnOnce(&Arc<Locks>) + Send + 'static,
-    ) {
-        if !range.is_whole() || !self.needs_close_detection(range, mode) {
-            return on_done(self);
+    /// Notes that the owner of `range` takes an `flock`, which no close but the last releases.
+    pub(in crate::mount) fn note_flock(&self, range: Range) {
+        // Only the RELEASE of a known handle removes the entry.
+        if self.core.handles.get(range.fh).is_some() {
+            self.close_detector.state.lock().open_file_owners.insert((range.fh, range.owner));
         }
-        let this = Arc::clone(self);
-        self.core.pending.pool.run(move || {
-            this.locked_descriptor(locker, range);
-            on_done(&this);
-        });
     }
 
     /// Calls `on_done` with the read-only descriptors of the process about to be granted `range`.
@@ -121,10 +111,10 @@ impl Locks {
     pub(super) fn with_read_only_fds(
         self: &Arc<Self>,
         locker: Caller,
-        (range, mode): (Range, LockMode),
+        range: Range,
         on_done: impl FnOnce(&Arc<Locks>, WatchedFds) + Send + 'static,
     ) {
-        if !self.needs_close_detection(range, mode) {
+        if !self.needs_close_detection(range) {
             return on_done(self, WatchedFds::default());
         }
         let this = Arc::clone(self);
@@ -136,19 +126,13 @@ impl Locks {
     }
 
     /// Returns whether closing a read-only descriptor might release this lock.
-    ///
-    /// The request does not say whether it is an `flock`, but `fcntl` grants no exclusive lock on a
-    /// read-only descriptor.
-    fn needs_close_detection(&self, range: Range, mode: LockMode) -> bool {
-        let is_writable =
-            || self.core.handles.get(range.fh).is_some_and(|handle| handle.is_writable());
+    fn needs_close_detection(&self, range: Range) -> bool {
         self.core.handles.has_readers(range.ino)
-            && (mode == LockMode::Shared || is_writable())
             && !self.close_detector.state.lock().open_file_owners.contains(&(range.fh, range.owner))
     }
 
-    /// Returns the descriptor of the caller's POSIX lock request. A `None` result is cached for the
-    /// handle. May block.
+    /// Returns the descriptor of the caller's `F_SETLK`, or `None` for `F_OFD_SETLK`, which sends
+    /// the same request. `None` is cached for the handle. May block.
     fn locked_descriptor(&self, locker: Caller, range: Range) -> Option<RawFd> {
         let locked = lock_fds::locked_descriptor(locker.pid);
         if locked.is_none() {

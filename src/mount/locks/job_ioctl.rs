@@ -36,7 +36,7 @@ pub struct Registrations(pub(super) Mutex<BTreeMap<u64, SessionId>>);
 /// job that must end before it starts. `lock_path` is relative to the root of the mount.
 ///
 /// # Errors
-/// ENOLCK if the lock is not held, and ENOTTY from a daemon of an older release.
+/// ENOLCK if the lock is not held.
 pub(crate) fn register_job(
     file: &File,
     lock_path: &Path,

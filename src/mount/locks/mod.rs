@@ -1,6 +1,6 @@
 //! `flock` and `fcntl` locks, granted from one fair, cluster-wide queue per file in the tree.
 //!
-//! The kernel presents both as byte ranges of an owner. For `flock`, the range is the whole file
+//! The mount treats both as byte ranges of an owner. For `flock`, the range is the whole file
 //! and the owner is the open file; for `fcntl`, the owner is the process. A request is proposed to
 //! the cluster, and its reply is sent once the grant is visible and the session lease is valid.
 //!
@@ -9,8 +9,7 @@
 //!
 //! The kernel forwards locks only if INIT asks for `FUSE_FLOCK_LOCKS` and `FUSE_POSIX_LOCKS`.
 //! Without the first, `flock` succeeds but excludes only local processes, so keepfs refuses to
-//! mount. fuser does not say which call made a request. A `flock` appears as the range
-//! `0..i64::MAX`, and only RELEASE marks it as one.
+//! mount.
 
 mod call;
 mod close_detection;
@@ -39,7 +38,7 @@ use crate::tree::locks::{Owner, Span};
 use crate::tree::{Command, Ino, LockMode, LockOwner, LockView, SessionId};
 use bincode::{Decode, Encode};
 use call::LockCall;
-use fuser::{Errno, ReplyEmpty, ReplyLock};
+use fuser::{Errno, LockType, ReplyEmpty, ReplyLock};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,6 +77,11 @@ pub struct Range {
 }
 
 impl Range {
+    /// Returns the range of an `flock` through the handle `fh`.
+    pub(super) fn of_flock(ino: Ino, fh: u64, owner: LockOwner) -> Range {
+        Range { fh, ..Range::whole_file((ino, owner)) }
+    }
+
     fn key(&self) -> Key {
         (self.ino, self.owner)
     }
@@ -101,19 +105,19 @@ impl Range {
     }
 }
 
-/// Converts an `fcntl` lock type. Returns `None` for `F_UNLCK`.
-fn mode_of(typ: i32) -> Option<LockMode> {
+/// Returns the mode of a lock, or `None` for an unlock.
+fn mode_of(typ: LockType) -> Option<LockMode> {
     match typ {
-        libc::F_RDLCK => Some(LockMode::Shared),
-        libc::F_WRLCK => Some(LockMode::Exclusive),
-        _ => None,
+        LockType::Read => Some(LockMode::Shared),
+        LockType::Write => Some(LockMode::Exclusive),
+        LockType::Unlock => None,
     }
 }
 
 fn reply_with_conflict(view: &LockView, session: Option<SessionId>, reply: ReplyLock) {
     let typ = match view.mode {
-        LockMode::Shared => libc::F_RDLCK,
-        LockMode::Exclusive => libc::F_WRLCK,
+        LockMode::Shared => LockType::Read,
+        LockMode::Exclusive => LockType::Write,
     };
     // A pid from another host is meaningless here.
     let pid = if Some(view.session) == session { view.pid } else { 0 };
@@ -153,26 +157,26 @@ impl Locks {
 
     /// Handles `F_GETLK` from the local tree. Waits for this host's pending unlock of a conflicting
     /// lock, whose last descriptor may already be closed.
-    pub(crate) fn getlk(self: &Arc<Self>, range: Range, typ: i32, reply: ReplyLock) {
+    pub(crate) fn getlk(self: &Arc<Self>, range: Range, typ: LockType, reply: ReplyLock) {
         if is_snapshot_inode(range.ino) || is_history_inode(range.ino) {
-            return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
+            return reply.locked(range.start, range.end, LockType::Unlock, 0);
         }
         self.after_close_detection(range.ino, move |this| this.report_conflict(range, typ, reply));
     }
 
-    fn report_conflict(self: &Arc<Self>, range: Range, typ: i32, reply: ReplyLock) {
+    fn report_conflict(self: &Arc<Self>, range: Range, typ: LockType, reply: ReplyLock) {
         let session = self.core.cluster.session();
         let owner = Owner { session: session.unwrap_or(SessionId::NONE), owner: range.owner };
         let span = range.span();
         let mode = mode_of(typ).unwrap_or(LockMode::Shared);
         let conflict = || self.core.cluster.tree().lock_conflict(range.ino, owner, span, mode);
         let Some(view) = conflict() else {
-            return reply.locked(range.start, range.end, libc::F_UNLCK, 0);
+            return reply.locked(range.start, range.end, LockType::Unlock, 0);
         };
         if self.core.cluster.tree().is_foreign_sqlite_shm(range.ino, span, owner.session) {
             // Report a writer. If SQLite saw a reader, it would trust the `-shm` file's content
             // should that reader's host die.
-            return reply.locked(range.start, range.end, libc::F_WRLCK, 0);
+            return reply.locked(range.start, range.end, LockType::Write, 0);
         }
         let key = (range.ino, view.owner);
         if Some(view.session) == session && self.core.pending.releases.owes(key) {
@@ -190,13 +194,12 @@ impl Locks {
         }
     }
 
-    /// Handles `flock`, `F_SETLK` and, with `sleep`, `F_SETLKW`. `typ` is `F_RDLCK`, `F_WRLCK` or
-    /// `F_UNLCK`.
+    /// Handles `flock`, `F_SETLK` and, with `sleep`, `F_SETLKW`.
     pub(crate) fn setlk(
         self: &Arc<Self>,
         caller: Caller,
         range: Range,
-        typ: i32,
+        typ: LockType,
         sleep: bool,
         reply: ReplyEmpty,
     ) {

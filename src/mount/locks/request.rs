@@ -122,8 +122,7 @@ impl Locks {
             }
             Ok(Reply::Queued { waiter, .. }) => {
                 self.close_detector.unwatch(request.range.key());
-                let wait = move |this: &Arc<Locks>| this.wait_for_range(request, waiter, reply);
-                self.classify_lock(request.caller(), (request.range, request.mode), wait);
+                self.wait_for_range(request, waiter, reply);
             }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => reply.fail(failure),
@@ -132,7 +131,7 @@ impl Locks {
 
     fn on_granted(self: &Arc<Self>, request: RangeLockRequest, reply: LockReply) {
         let granted = move |this: &Arc<Locks>, watch| this.complete_grant(request, watch, reply);
-        self.with_read_only_fds(request.caller(), (request.range, request.mode), granted);
+        self.with_read_only_fds(request.caller(), request.range, granted);
     }
 
     /// Records a grant and replies. Rolls it back if the session lease is no longer valid.
@@ -311,9 +310,7 @@ impl Locks {
         let (ino, key) = (range.ino, range.key());
         let is_converted = self.holders.lock().has_converted(key, range.span(), before);
         let command = match (waiter, is_converted) {
-            (Some(waiter), true) => {
-                self.core.cluster.tree().lowered(Command::LeaveQueue { ino, waiter })
-            }
+            (Some(waiter), true) => Command::LeaveQueue { ino, waiter },
             (Some(waiter), false) => Command::CancelWait { ino, waiter },
             (None, true) => return,
             (None, false) => range.unlock(),

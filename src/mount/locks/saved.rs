@@ -1,16 +1,16 @@
 //! A mount's lock state across a handover or a crash.
 
+use super::Locks;
 use super::close_detection::SavedWatches;
 use super::dotlocks::SavedDotlocks;
 use super::holders::Holders;
 use super::request::Waits;
-use super::{LAST_BYTE, Locks};
 use crate::cluster::jobs::REGISTRY;
 use crate::cluster::release_queue::Key;
 use crate::mount::holdings::{FileLock, LockKind};
 use crate::mount::recovery::Accounts;
 use crate::tree::locks::Owner;
-use crate::tree::{LockOwner, LockView, SessionId, Tree};
+use crate::tree::{LockOwner, SessionId, Tree};
 use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,18 +36,6 @@ impl Locks {
         if is_job {
             self.jobs.lock().handles.insert(lock.fh);
             self.registrations.0.lock().insert(lock.fh, lock.session);
-        }
-    }
-
-    /// Adds a restored lock to the holdings.
-    pub(in crate::mount) fn add_holding(&self, view: &LockView) {
-        let LockView { ino, owner, session, pid: locker, .. } = *view;
-        let kind = LockKind::Range(owner);
-        let is_whole = view.start == 0 && view.end >= LAST_BYTE;
-
-        let handles = Vec::from_iter(self.holders.lock().handles_of((ino, owner)));
-        for fh in handles {
-            self.core.handles.add_holding(FileLock { fh, ino, kind, session, locker, is_whole });
         }
     }
 

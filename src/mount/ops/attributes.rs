@@ -38,7 +38,7 @@ impl SetattrArgs {
     /// because `chown` clears set-id bits for every caller.
     fn to_set(&self, unprivileged: bool) -> SetAttributes {
         SetAttributes {
-            mode: self.mode.map(|mode| mode & 0o7777),
+            mode: self.mode,
             uid: self.uid,
             gid: self.gid,
             size: self.size,
@@ -50,8 +50,13 @@ impl SetattrArgs {
 }
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn getattr(self: &Arc<Self>, caller: Caller, ino: Ino, fh: Option<u64>, reply: ReplyAttr) {
+    pub(in crate::mount) fn getattr(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        fh: Option<u64>,
+        reply: ReplyAttr,
+    ) {
         if is_snapshot_inode(ino) {
             return self.snapshots.getattr(caller, ino, reply);
         }
@@ -82,8 +87,7 @@ impl Mount {
         reply.attr(&self.core.attr_ttl(ino), &attr);
     }
 
-    #[doc(hidden)]
-    pub fn setattr(
+    pub(in crate::mount) fn setattr(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,

@@ -8,14 +8,13 @@ use crate::mount::kernel::errno;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Create, Ino, Kind, Name, NewNode, Refusal, Reply, Role};
-use fuser::{Errno, FileHandle, FopenFlags, ReplyCreate, ReplyEntry};
+use fuser::{Errno, FileHandle, FileType, FopenFlags, ReplyCreate, ReplyEntry};
 use std::sync::Arc;
 
 use crate::mount::is_virtual;
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn mkdir(
+    pub(in crate::mount) fn mkdir(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,
@@ -26,8 +25,7 @@ impl Mount {
         self.make_node(caller, parent, name, NewNode::Directory, mode, reply);
     }
 
-    #[doc(hidden)]
-    pub fn symlink(
+    pub(in crate::mount) fn symlink(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,
@@ -39,29 +37,27 @@ impl Mount {
         self.make_node(caller, parent, name, node, 0o777, reply);
     }
 
-    #[doc(hidden)]
-    pub fn mknod(
+    pub(in crate::mount) fn mknod(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,
         name: &[u8],
+        (kind, rdev): (FileType, u32),
         mode: u32,
-        rdev: u32,
         reply: ReplyEntry,
     ) {
-        let node = match mode & libc::S_IFMT {
-            libc::S_IFREG => NewNode::File,
-            libc::S_IFIFO => NewNode::Fifo,
-            libc::S_IFSOCK => NewNode::Socket,
-            libc::S_IFCHR => NewNode::CharDevice { rdev },
-            libc::S_IFBLK => NewNode::BlockDevice { rdev },
-            _ => return reply.error(Errno::EINVAL),
+        let node = match kind {
+            FileType::RegularFile => NewNode::File,
+            FileType::NamedPipe => NewNode::Fifo,
+            FileType::Socket => NewNode::Socket,
+            FileType::CharDevice => NewNode::CharDevice { rdev },
+            FileType::BlockDevice => NewNode::BlockDevice { rdev },
+            FileType::Directory | FileType::Symlink => return reply.error(Errno::EINVAL),
         };
         self.make_node(caller, parent, name, node, mode, reply);
     }
 
-    #[doc(hidden)]
-    pub fn link(
+    pub(in crate::mount) fn link(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,
@@ -129,8 +125,7 @@ impl Mount {
         );
     }
 
-    #[doc(hidden)]
-    pub fn create(
+    pub(in crate::mount) fn create(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,
@@ -147,7 +142,7 @@ impl Mount {
         }
         let role = self.core.cluster.tree().attributes(parent).map(|directory| directory.role);
         if role.is_some_and(Role::has_tickets) {
-            return self.tickets.create(caller, parent, name.into(), mode & 0o7777, flags, reply);
+            return self.tickets.create(caller, parent, name.into(), mode, flags, reply);
         }
         if !self.locks.admit_contender(caller.pid, parent, name) {
             return reply.error(Errno::ENOLCK);
@@ -334,7 +329,7 @@ impl Caller {
         node: NewNode,
         mode: u32,
     ) -> Create {
-        let (mode, uid, gid) = (mode & 0o7777, self.uid, self.gid);
+        let Caller { uid, gid, .. } = self;
         Create { parent, name, node, mode, uid, gid, ticket: None, wait: false }
     }
 }

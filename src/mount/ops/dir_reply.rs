@@ -61,7 +61,7 @@ impl DirReply {
         let name = OsStr::from_bytes(name);
         match self {
             DirReply::Names(reply) => reply.add(attr.ino, cookie, attr.kind, name),
-            DirReply::Entries(reply) => reply.add(attr.ino, cookie, name, &ttl, attr, GENERATION),
+            DirReply::Entries(reply) => reply.add(cookie, name, &ttl, attr, GENERATION),
         }
     }
 

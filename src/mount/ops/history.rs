@@ -4,8 +4,9 @@
 //! cache neither names nor attributes.
 
 use super::dir_reply::{DirReply, tree_cookie};
-use crate::cluster::graft;
-use crate::cluster::history::{Viewer, When};
+use crate::cluster::history::When;
+use crate::edits::graft;
+use crate::edits::history::Viewer;
 use crate::mount::control::Text;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{DIRECTORY, PastInode, REQUEST_FILE, requests};

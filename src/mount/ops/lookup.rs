@@ -13,8 +13,13 @@ use fuser::{Errno, ReplyData, ReplyEntry};
 use std::sync::Arc;
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn lookup(self: &Arc<Self>, caller: Caller, parent: Ino, name: &[u8], reply: ReplyEntry) {
+    pub(in crate::mount) fn lookup(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+        reply: ReplyEntry,
+    ) {
         if is_snapshot_inode(parent) {
             return self.snapshots.lookup(caller, parent, name, reply);
         }
@@ -64,12 +69,7 @@ impl Mount {
             }
             Err(Refusal::NotFound) => {
                 drop(tree);
-                let virtual_entry =
-                    (ttl == TTL_NONE).then(|| self.snapshots.snapshot_named(parent, name));
-                if let Some(attr) = virtual_entry.flatten() {
-                    return reply.entry(&TTL_NONE, &attr, GENERATION);
-                }
-                self.core.reply_negative_entry(reply, reply_ttl);
+                self.reply_absent((parent, name), ttl == TTL_NONE, reply_ttl, reply);
             }
             // The directory is deleted. ESTALE makes the kernel resolve the path again and find any
             // replacement. If the deletion was already invalidated, the caller did not come by
@@ -81,6 +81,20 @@ impl Mount {
                 reply.error(Errno::ESTALE);
             }
             Err(refusal) => reply.error(errno::of_name_failure(Failure::Refused(refusal))),
+        }
+    }
+
+    /// Answers for a name that the tree lacks. Where entries are not cached, it can be a snapshot.
+    fn reply_absent(
+        &self,
+        (parent, name): (Ino, &[u8]),
+        is_uncached: bool,
+        ttl: std::time::Duration,
+        reply: ReplyEntry,
+    ) {
+        match is_uncached.then(|| self.snapshots.snapshot_named(parent, name)).flatten() {
+            Some(attr) => reply.entry(&TTL_NONE, &attr, GENERATION),
+            None => self.core.reply_negative_entry(reply, ttl),
         }
     }
 
@@ -135,8 +149,7 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
-    pub fn forget(&self, ino: Ino, lookups: u64) {
+    pub(in crate::mount) fn forget(&self, ino: Ino, lookups: u64) {
         if is_snapshot_inode(ino) {
             return self.snapshots.inodes.forget(ino, lookups);
         }
@@ -151,8 +164,7 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
-    pub fn readlink(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyData) {
+    pub(in crate::mount) fn readlink(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyData) {
         if is_snapshot_inode(ino) {
             return self.snapshots.readlink(caller, ino, reply);
         }
@@ -188,8 +200,7 @@ impl Mount {
     }
 
     /// Handles a LOOKUP from any process but the inotify helper.
-    #[doc(hidden)]
-    pub fn lookup_in_turn(
+    pub(in crate::mount) fn lookup_in_turn(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,
@@ -204,8 +215,7 @@ impl Mount {
     }
 
     /// Handles a LOOKUP from the inotify helper.
-    #[doc(hidden)]
-    pub fn replayed_lookup(
+    pub(in crate::mount) fn replayed_lookup(
         self: &Arc<Self>,
         caller: Caller,
         parent: Ino,

@@ -32,13 +32,11 @@ enum Filled {
 impl Mount {
     /// Replies ENOSYS, after which the kernel sends no more OPENDIR and caches every listing.
     /// `FOPEN_CACHE_DIR | FOPEN_KEEP_CACHE` would do the same at the cost of a request per open.
-    #[doc(hidden)]
-    pub fn opendir(&self, reply: ReplyOpen) {
+    pub(in crate::mount) fn opendir(&self, reply: ReplyOpen) {
         reply.error(Errno::ENOSYS);
     }
 
-    #[doc(hidden)]
-    pub fn readdir(
+    pub(in crate::mount) fn readdir(
         self: &Arc<Self>,
         caller: Caller,
         directory: Ino,
@@ -96,8 +94,7 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
-    pub fn readdirplus(
+    pub(in crate::mount) fn readdirplus(
         self: &Arc<Self>,
         caller: Caller,
         directory: Ino,
@@ -123,7 +120,7 @@ impl Mount {
             for (index, (name, ino, _)) in entries.skip(offset as usize) {
                 let Some(attr) = self.control_attr(ino) else { continue };
                 let cookie = index as u64 + 1;
-                if reply.add(INodeNo(ino.0), cookie, name, &TTL_NONE, &attr, GENERATION) {
+                if reply.add(cookie, name, &TTL_NONE, &attr, GENERATION) {
                     break;
                 }
             }
@@ -221,6 +218,6 @@ impl Mount {
         ttl: std::time::Duration,
     ) -> bool {
         let attr = self.core.view.attr(attributes);
-        reply.add(attr.ino, cookie, name, &ttl, &attr, GENERATION)
+        reply.add(cookie, name, &ttl, &attr, GENERATION)
     }
 }

@@ -14,8 +14,13 @@ use fuser::{Errno, RenameFlags, ReplyEmpty};
 use std::sync::Arc;
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn unlink(self: &Arc<Self>, caller: Caller, parent: Ino, name: &[u8], reply: ReplyEmpty) {
+    pub(in crate::mount) fn unlink(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+        reply: ReplyEmpty,
+    ) {
         if self.is_protected_name(parent, name) {
             return reply.error(Errno::EPERM);
         }
@@ -44,8 +49,13 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
-    pub fn rmdir(self: &Arc<Self>, caller: Caller, parent: Ino, name: &[u8], reply: ReplyEmpty) {
+    pub(in crate::mount) fn rmdir(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+        reply: ReplyEmpty,
+    ) {
         if self.is_protected_name(parent, name) {
             return reply.error(Errno::EPERM);
         }
@@ -59,8 +69,7 @@ impl Mount {
         self.submit_with_dir_lock(caller, dir_lock, command, removed_dir, reply);
     }
 
-    #[doc(hidden)]
-    pub fn rename(
+    pub(in crate::mount) fn rename(
         self: &Arc<Self>,
         caller: Caller,
         (from, name): (Ino, &[u8]),

@@ -7,13 +7,8 @@ use crate::tree::Ino;
 use fuser::ReplyStatfs;
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn statfs(&self, reply: ReplyStatfs) {
-        self.statfs_at(self.core.view.root, reply);
-    }
-
     /// Reports the limits of the tree, narrowed by the quotas above `ino`.
-    pub(crate) fn statfs_at(&self, ino: Ino, reply: ReplyStatfs) {
+    pub(crate) fn statfs(&self, ino: Ino, reply: ReplyStatfs) {
         if ino == self.core.view.root {
             self.core.note_root();
         }

@@ -2,10 +2,10 @@
 //! namespaces are not supported, except for [`FENCE_COUNT_XATTR`].
 
 use super::atomic::Occasion;
+use crate::backup_api::snapshots::SnapshotEntry;
 use crate::cluster::Failure;
-use crate::cluster::history::Viewer;
 use crate::cluster::mounted_inode::MountedInode;
-use crate::cluster::snapshots::SnapshotEntry;
+use crate::edits::history::Viewer;
 use crate::mount::backup::snapshots::{is_snapshot_inode, part};
 use crate::mount::backup::spool::spill;
 use crate::mount::control::{ControlFile, Text};
@@ -16,9 +16,9 @@ use crate::mount::kernel::unlinked_attrs::UnlinkedAttrs;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{
-    ATOMIC_XATTR, Attributes, BIND_XATTR, Command, DIRECTORY_QUOTA_LEVEL, FENCE_COUNT_XATTR,
-    FENCE_XATTR, Ino, Kind, LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role,
-    SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, WRITERS_LEVEL, XattrMode,
+    ATOMIC_XATTR, Attributes, BIND_XATTR, Command, FENCE_COUNT_XATTR, FENCE_XATTR, Ino, Kind,
+    LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR,
+    SessionId, Tree, XattrMode,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -39,8 +39,7 @@ const SETTABLE: [&[u8]; 8] = [
 ];
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn setxattr(
+    pub(in crate::mount) fn setxattr(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,
@@ -51,12 +50,6 @@ impl Mount {
     ) {
         if let Err(errno) = check_writable(ino, name) {
             return reply.error(errno);
-        }
-        let level = self.core.cluster.tree().level();
-        if name == QUOTA_XATTR && level < DIRECTORY_QUOTA_LEVEL
-            || name == ATOMIC_XATTR && level < WRITERS_LEVEL
-        {
-            return reply.error(Errno::ENOTSUP);
         }
         let how = match flags {
             0 => XattrMode::Set,
@@ -87,8 +80,13 @@ impl Mount {
         self.change_xattr(caller, session, (ino, command), fallback, reply);
     }
 
-    #[doc(hidden)]
-    pub fn removexattr(self: &Arc<Self>, caller: Caller, ino: Ino, name: &[u8], reply: ReplyEmpty) {
+    pub(in crate::mount) fn removexattr(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        name: &[u8],
+        reply: ReplyEmpty,
+    ) {
         if let Err(errno) = check_writable(ino, name) {
             return reply.error(errno);
         }
@@ -146,8 +144,7 @@ impl Mount {
         answer.map_err(errno::of_refusal)
     }
 
-    #[doc(hidden)]
-    pub fn getxattr(
+    pub(in crate::mount) fn getxattr(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,
@@ -197,8 +194,13 @@ impl Mount {
         reply_xattr(self.xattr_value(ino, name), size, reply);
     }
 
-    #[doc(hidden)]
-    pub fn listxattr(self: &Arc<Self>, caller: Caller, ino: Ino, size: u32, reply: ReplyXattr) {
+    pub(in crate::mount) fn listxattr(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        size: u32,
+        reply: ReplyXattr,
+    ) {
         if is_below_files(ino) {
             return self.snapshots.with_entry(caller, ino, move |_, entry| {
                 reply_xattr(entry.map(snapshot_xattr_names), size, reply);

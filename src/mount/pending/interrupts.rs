@@ -1,8 +1,16 @@
 //! Interruption of waiting requests whose thread has a pending signal.
 //!
-//! fuser answers the kernel's INTERRUPT requests itself, with ENOSYS, so the kernel stops sending
-//! them. A blocked thread then sees neither Ctrl-C nor `kill -9` until it gets its reply. While any
+//! The mount answers the kernel's INTERRUPT requests with ENOSYS, so the kernel stops sending them.
+//! A blocked thread then sees neither Ctrl-C nor `kill -9` until it gets its reply. While any
 //! request waits, a thread therefore polls the signal state of each waiter in `/proc`.
+//!
+//! INTERRUPT cannot replace the polling:
+//!
+//! * One ENOSYS turns it off for the life of a connection, and a connection that was taken over may
+//!   have had one.
+//! * The kernel sends it for a request's first signal only. A close or a backup request waits on
+//!   after SIGCHLD, and must still end at a later SIGKILL.
+//! * Linux 6.9 to 7.2 have races between an interrupt and the resend of a handover.
 
 use super::waiters::{Wait, WaitOutcome, WaiterId, WaiterInfo, Waiters};
 use crate::procfs::processes::{

@@ -49,6 +49,7 @@
 
 use super::persistent::{Persistent, Requests};
 use super::{MountHandle, REPLAY_STOP_TIMEOUT, pin};
+use crate::mount::adapter;
 use crate::mount::keeper::Progress;
 use crate::mount::kernel::{KernelNotifier, device};
 use crate::mount::pending::waiters::WaiterInfo;
@@ -218,7 +219,8 @@ impl MountHandle {
 
         // SAFETY: the parked threads keep the number open. Late replies are discarded.
         unsafe { device::discard(persistent.requests.number) }?;
-        if self.kernel().resend().is_err() && !waiters.is_empty() {
+        let resent = adapter::notifier(&persistent.shared.device).and_then(|it| it.resend());
+        if resent.is_err() && !waiters.is_empty() {
             log::warn!("{} waiting calls fail; they carry on from Linux 6.9 on", waiters.len());
         }
 

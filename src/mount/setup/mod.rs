@@ -292,6 +292,11 @@ impl MountCore {
     /// Negotiates capabilities at INIT. Fails if the kernel cannot forward locks, which would make
     /// them local to this host.
     pub(super) fn negotiate(&self, config: &mut KernelConfig) -> io::Result<()> {
+        // fuser asks for these by itself. The first sends the parts of one write at once and out of
+        // order. The second changes the layout of SETXATTR, which every daemon that takes over the
+        // connection would have to know. It only serves ACLs, which keepfs does not have.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO | InitFlags::FUSE_SETXATTR_EXT);
+
         let locks = InitFlags::FUSE_FLOCK_LOCKS | InitFlags::FUSE_POSIX_LOCKS;
         config.add_capabilities(locks).map_err(|lacking| {
             io::Error::other(format!("locks need {lacking:?}, which this kernel's FUSE lacks"))

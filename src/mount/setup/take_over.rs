@@ -137,11 +137,7 @@ fn take_over(
     let Retired { shared, time_left } = contact.retire()?;
     mount.core.pending.deadlines.start(description.request_timeout, time_left);
     let is_expired = shared.notes.is_expired();
-    let mut session = session.map(|kept| kept.session);
-    let has_holdings = shared.holdings.header().session.is_some();
-    let abandoned = session.take_if(|_| is_expired && !has_holdings);
-    let abandoned = abandoned.map(|session| abandon(&settings, session));
-    *mount.core.abandoned.lock() = abandoned;
+    let session = session.map(|kept| kept.session);
 
     let point = description.point.clone();
     match &saved {
@@ -159,10 +155,6 @@ fn take_over(
     mount.try_cleanup();
 
     let mut mounted = super::serve(&mount, config, lost_lock, &point, connection, events, threads)?;
-    if !has_holdings {
-        // The names that release 0.1.4 has sent do not expire with a read lease.
-        mount.core.try_invalidate_all_entries();
-    }
 
     let sets_flags = settings.request.is_none() && is_root();
     let persistent = Persistent::new(settings, description, shared, keeper, requests, root_note);
@@ -260,10 +252,8 @@ fn restore(
         }
     }
 
-    match session {
-        Some(session) if needs_cleanup => mount.plan_cleanup(session, inherited.owners),
-        Some(session) if header.session.is_none() => mount.rebuild_holdings(session),
-        _ => {}
+    if let Some(session) = session.filter(|_| needs_cleanup) {
+        mount.plan_cleanup(session, inherited.owners);
     }
 
     core.handles.start_journal(readers, generation);

@@ -238,7 +238,7 @@ impl Tickets {
     }
 
     /// Adds a granted ticket to the holdings, unless it ends with a descriptor.
-    fn record_ticket(&self, ticket: Ino, session: SessionId, is_new: bool) {
+    fn record_ticket(&self, ticket: Ino, session: SessionId) {
         let has_flock = self.flocks.holder(ticket).is_some();
 
         let mut holdings = self.core.handles.holdings();
@@ -248,7 +248,7 @@ impl Tickets {
                 session,
                 process: None,
                 is_guarded: false,
-                closed_by_exit: is_new,
+                closed_by_exit: true,
                 directory: None,
                 taker: None,
             };
@@ -256,11 +256,11 @@ impl Tickets {
         }
     }
 
-    fn lock_of(&self, handle: &Handle, view: &LockView, ticket: Ino, by_flock: bool) -> FileLock {
+    fn lock_of(&self, handle: &Handle, view: &LockView, ticket: Ino) -> FileLock {
         FileLock {
             fh: handle.fh,
             ino: handle.ino,
-            kind: LockKind::Ticket { directory: view.ino, ticket, by_flock },
+            kind: LockKind::Ticket { directory: view.ino, ticket, by_flock: false },
             session: view.session,
             locker: view.pid,
             is_whole: self.is_lock(view.ino),
@@ -436,8 +436,8 @@ impl Tickets {
         self.core.handles.record_wait(call);
 
         self.closed_by_exit.lock().insert(handle.fh);
-        self.record_ticket(ticket, view.session, true);
-        self.core.handles.record_grant(self.lock_of(&handle, &view, ticket, false));
+        self.record_ticket(ticket, view.session);
+        self.core.handles.record_grant(self.lock_of(&handle, &view, ticket));
         let flock = Flock {
             directory: view.ino,
             name: view.ticket.map(|(name, _)| name).unwrap_or_default(),

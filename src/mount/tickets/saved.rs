@@ -6,7 +6,6 @@
 use super::flocks::{Flock, TicketRef};
 use super::pending_opens::{Lookups, OpenerKey};
 use super::{Tickets, flocks};
-use crate::mount::handles::HandleKind;
 use crate::mount::holdings::{FileLock, LockKind, Place, Record, RecordId, WaitingCall};
 use crate::mount::pending::waiters::{Wait, WaiterInfo};
 use crate::mount::recovery::Accounts;
@@ -75,19 +74,6 @@ impl Tickets {
                 .insert(fh, Flock { directory: view.ino, name, mode: 0o644, ticket: Some(entry) });
             self.flocks.hold(fh, entry);
             self.flocks.0.lock().inherited_waits.insert(fh);
-        }
-    }
-
-    /// Adds a restored ticket to the holdings.
-    pub(in crate::mount) fn add_holding(&self, view: &LockView, ticket: Ino) {
-        self.record_ticket(ticket, view.session, false);
-
-        let holder = self.flocks.holder(ticket);
-        for handle in self.core.handles.all() {
-            let by_flock = holder == Some(handle.fh);
-            if by_flock || handle.ino == ticket && matches!(handle.kind, HandleKind::Ticket) {
-                self.core.handles.add_holding(self.lock_of(&handle, view, ticket, by_flock));
-            }
         }
     }
 

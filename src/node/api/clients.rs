@@ -13,6 +13,7 @@ use crate::node::client_state::{ClientState, DetachedClient};
 use crate::node::queues::{Job, fail_job};
 use crate::node::shared::Shared;
 use crate::node::{Cluster, Done, Node, SessionCallback, Status};
+use crate::replica::Input;
 use crate::session::ClientId;
 use crate::tree::{Command, Refusal, SessionId, Tree, Zxid};
 use parking_lot::RwLockReadGuard;
@@ -166,7 +167,8 @@ impl PipelinedCluster for NodeClient {
     }
 
     fn hasten_keep_alive(&self) {
-        self.node.shared().queues.send_job(Job::HastenKeepAlive { client: self.state.id });
+        let input = Input::HastenKeepAlive { client: self.state.id };
+        self.node.shared().queues.send_job(Job::Input(input));
     }
 
     fn set_apply_hook(&self, hook: ApplyHook) {

@@ -7,6 +7,7 @@ use crate::node::Node;
 use crate::node::client_state::ClientState;
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
+use crate::replica::Input;
 use std::time::Duration;
 
 /// The node's own client, or another one.
@@ -49,11 +50,12 @@ impl<C: LocalClient> MountHost for C {
     }
 
     fn outlast_lease(&self) {
-        self.node().queues.send_job(Job::OutlastLease { client: self.state().id });
+        let input = Input::OutlastLease { client: self.state().id, outlasts: true };
+        self.node().queues.send_job(Job::Input(input));
     }
 
     fn fail_pending(&self) {
-        self.node().queues.send_job(Job::FailPending);
+        self.node().queues.send_job(Job::Input(Input::FailPending));
     }
 
     fn mounts(&self) -> &HostedMounts {

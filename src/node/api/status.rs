@@ -62,6 +62,7 @@ pub fn gather(shared: &Shared, state: &ClientState) -> Status {
             .map(|(member, program)| member_status(shared, &replica, member, program))
             .collect(),
         alarms,
+        ..Status::default()
     }
 }
 
@@ -98,7 +99,7 @@ fn member_status(
 }
 
 /// Returns the short status that is sent to observers. A reason despite a quorum is a
-/// [`DiskHealth::outage`], which earlier releases ignore.
+/// [`DiskHealth::outage`].
 pub fn for_observer(shared: &Shared) -> Standing {
     let replica = shared.published.status.lock().clone();
     let quorum = has_quorum(shared, &replica);
@@ -202,6 +203,12 @@ fn no_quorum_reason(
     }
     if let Some(outage) = disk_health(shared).outage {
         return Some(outage);
+    }
+
+    if let Some(refusal) =
+        members.iter().find_map(|it| shared.services.peers.release_refusal(it.id))
+    {
+        return Some(refusal.to_string());
     }
 
     let voters = || members.iter().filter(|member| !member.learner);

@@ -6,10 +6,7 @@ use crate::node::{Cluster, Node};
 use crate::peers::identity::{Role, Token};
 use crate::peers::{EnrollError, Reason};
 use crate::replica::{Answer, Failure};
-use crate::tree::{
-    Command, READ_SCOPE_LEVEL, ReadToken, Refusal, SCOPE_LEVEL, Scope, ScopedToken, TOKENS_MAX,
-    TokenTerms, Tree,
-};
+use crate::tree::{Command, ReadToken, Refusal, Scope, ScopedToken, TOKENS_MAX, TokenTerms, Tree};
 use crate::util::oneshot;
 use std::time::Duration;
 
@@ -51,14 +48,6 @@ impl Node {
         // A path may just have been created through another replica.
         let barrier = oneshot::call(|done| self.barrier(done));
         barrier.recv().unwrap_or(Err(Failure::Stopping)).map_err(retry_message)?;
-        let needed = if read.is_some() { READ_SCOPE_LEVEL } else { SCOPE_LEVEL };
-        let level = self.tree().level();
-        if level < needed {
-            return Err(format!(
-                "a restricted token needs feature level {needed}, and the cluster has level \
-                 {level}: upgrade all replicas, because older ones cannot enforce it"
-            ));
-        }
         scope.check(&self.tree()).map_err(|error| error.to_string())?;
 
         let issued = ScopedToken { token: token.sealed.claims.id, terms, scope };
@@ -93,8 +82,8 @@ impl Node {
                  one that mounts have used"
             )),
             Err(Failure::Refused(Refusal::Invalid)) => Err(format!(
-                "the token's lifetime, uses or name are outside the allowed limits; at the \
-                 cluster's feature level, a token has at most {} uses",
+                "the token's lifetime, uses or name are outside the allowed limits; a token has \
+                 at most {} uses",
                 self.tree().token_uses_max()
             )),
             Err(failure) => Err(retry_message(failure)),

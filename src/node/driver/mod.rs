@@ -94,7 +94,7 @@ impl Driver {
         replica.restored(&shared.tree.read());
         // A daemon that has not crashed removes this file, and outlasts its leases.
         if shared.data.join("pid").exists() {
-            replica.inherit_read_leases(clock::now());
+            replica.step(clock::now(), Input::InheritReadLeases);
         }
 
         let snapshot_trigger = SnapshotTrigger::new(&shared);
@@ -155,7 +155,7 @@ impl Driver {
 
     /// Executes the replica's effects until there are none.
     fn drain_effects(&mut self, now: Moment) {
-        while let Some(effects) = self.replica.ready(now, &()) {
+        while let Some(effects) = self.replica.ready(now) {
             self.execute(effects);
             if self.shared.failed().is_some() {
                 return;
@@ -180,7 +180,6 @@ impl Driver {
             Job::KeepSession { client, reply } => {
                 let _ = reply.send(self.replica.set_session_kept(client, true));
             }
-            Job::HastenKeepAlive { client } => self.replica.hasten_keep_alive(client),
             Job::CloseSessionAtStop { client } => _ = self.replica.set_session_kept(client, false),
             Job::Resume { state, detached } => self.resume_client(now, state, *detached),
             Job::Depart { client, reply } => {
@@ -197,9 +196,7 @@ impl Driver {
                 let id = self.register_request(done);
                 self.replica.step(now, Input::Barrier { id });
             }
-            Job::OutlastLease { client } => self.replica.set_outlasts_lease(client, true),
             Job::AddViewer { client, viewer } => self.add_viewer(client, viewer),
-            Job::FailPending => self.replica.expire(true),
             Job::ReadLease { client, done } => self.request_read_lease(now, client, done),
             Job::Received { from, messages } => {
                 for message in messages {
@@ -290,7 +287,7 @@ impl Driver {
         let at = Instant::now();
         if at >= self.next_tick {
             if self.shared.services.peers.take_download() {
-                self.replica.note_download();
+                self.replica.step(now, Input::Downloading);
             }
             self.replica.step(now, Input::Tick);
             if self.replica.is_catching_up() {
@@ -437,7 +434,7 @@ impl Driver {
         let framed = shared.queues.send_queues.frame(&committed);
         let batch = {
             let mut tree = shared.tree.write();
-            let batch = self.replica.apply_with(&mut tree, committed, &|tree, proposal| {
+            let batch = self.replica.apply(&mut tree, committed, &|tree, proposal| {
                 shared.apply_hook.call(tree, proposal);
             });
             shared.history.record(&mut tree);

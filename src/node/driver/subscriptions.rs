@@ -65,7 +65,8 @@ impl Driver {
         done: LeaseCallback,
     ) {
         let id = self.next_id + 1;
-        let is_granted = self.replica.request_read_lease(now, client, id);
+        self.replica.step(now, Input::ReadLease { client, id });
+        let is_granted = self.replica.grants_read_lease(client);
 
         let done = Box::new(move |answer: Answer| done(answer.map(|_| is_granted)));
         assert_eq!(self.register_request(done), id, "requests are numbered in order");
@@ -88,7 +89,7 @@ impl Driver {
             self.subscriptions.iter().filter(|(_, subscription)| !feed.has(subscription.reader));
         for client in dropped.map(|(client, _)| *client).collect::<Vec<_>>() {
             self.subscriptions.remove(&client);
-            self.replica.set_outlasts_lease(client, false);
+            self.replica.step(clock::now(), Input::OutlastLease { client, outlasts: false });
             self.replica.step(clock::now(), Input::Watches { client, watches: false });
         }
     }

@@ -14,7 +14,7 @@ use crate::peers::wire::polled::{Blocked, PolledStream};
 use crate::replica::{ClientId, Input};
 use crate::session::signals::{Checkpoint, InterestReply, Position, Silence};
 use crate::tree::projection::Wanted;
-use crate::tree::{MANY_HOSTS_LEVEL, ReplicaId, Zxid};
+use crate::tree::{ReplicaId, Zxid};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -247,8 +247,7 @@ impl Follower {
         frames.extend_from_slice(turn.status_frame()?);
         self.report_peers(turn.unreachable_peers(), &mut frames)?;
 
-        let is_patient = ack.is_some() && turn.shared.tree.read().level() >= MANY_HOSTS_LEVEL;
-        let interval = if is_patient { STATUS_INTERVAL_AFTER_ACK } else { STATUS_INTERVAL };
+        let interval = if ack.is_some() { STATUS_INTERVAL_AFTER_ACK } else { STATUS_INTERVAL };
         self.status_due = turn.now + interval;
         Ok(frames)
     }
@@ -264,7 +263,6 @@ impl Follower {
 
         for (peer, silence) in down {
             if self.peers_down.get(peer) != Some(silence) {
-                // Observers before 0.1.8 know only the first of these.
                 signals.push(InterestReply::PeerDown(*peer));
                 if *silence == Silence::MissedRotation {
                     signals.push(InterestReply::PeerMissedRotation(*peer));

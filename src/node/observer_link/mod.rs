@@ -45,9 +45,9 @@
 //! interest sets first, so an entry that touches none costs the same for any number of observers.
 //! Once a minute, an observer replaces its set with what its kernel still holds.
 //!
-//! The report to a slow observer is an interest reply with a reserved id, which older releases
-//! ignore. The replica keeps timing confirmations that no writer waits for. When its reports cease,
-//! the observer registers its whole set, catches up, and only then caches again.
+//! The report to a slow observer is an interest reply with a reserved id. The replica keeps timing
+//! confirmations that no writer waits for. When its reports cease, the observer registers its whole
+//! set, catches up, and only then caches again.
 //!
 //! # Projections
 //!

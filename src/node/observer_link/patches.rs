@@ -17,8 +17,6 @@ pub(super) struct PatchCursor {
     transfer: Option<Transfer>,
     /// Whether the observer has a tree, or was sent one.
     has_tree: bool,
-    /// The observer's index, until the first frame is sent.
-    start: Option<Zxid>,
 }
 
 /// An image that is being sent.
@@ -38,7 +36,7 @@ impl PatchCursor {
     pub fn new(queue: Arc<SendQueue>, after: Zxid) -> PatchCursor {
         queue.patches.get_or_init(Default::default);
         queue.set_next_entry(0);
-        PatchCursor { queue, transfer: None, has_tree: after > 0, start: Some(after) }
+        PatchCursor { queue, transfer: None, has_tree: after > 0 }
     }
 
     /// Takes the observer's answer to an offer.
@@ -78,11 +76,6 @@ impl PatchCursor {
     /// Takes the next frame. Once all patches are sent, that tells the observer how far the log has
     /// come without concerning it.
     pub fn take(&mut self, shared: &Shared) -> io::Result<Option<Bytes>> {
-        // Release 0.1.4 takes this for its next entry, and stops because that is too new.
-        if let Some(after) = self.start.take() {
-            return frame(after + 1, &Piece::progress(after)).map(Some);
-        }
-
         if self.transfer.is_some() {
             return self.take_piece();
         }

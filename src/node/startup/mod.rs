@@ -18,7 +18,7 @@ use crate::disk::{BootIds, DataDirectory, Disk, FaultInjector, Identity, RaftLog
 use crate::error::Error;
 use crate::peers::identity::Keyring;
 use crate::peers::{Listener, Peers, PeersConfig};
-use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig, Runs};
+use crate::replica::{ClientId, LogBounds, Replica, ReplicaConfig};
 use crate::tree::NameKey;
 use crate::util::random;
 use crate::util::threads::{self, ThreadGroup};
@@ -189,7 +189,6 @@ fn replica_config(
         session_timeout: nanos(config.session_timeout),
         op_timeout: nanos(config.op_timeout),
         visibility_timeout: nanos(config.visibility_timeout),
-        runs: Runs::usual(nanos(config.visibility_timeout)),
         log: LogBounds::default(),
         seed: u64::from_le_bytes(random::bytes()?),
         with_session: true,

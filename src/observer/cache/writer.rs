@@ -88,7 +88,7 @@ impl Writer {
         if shared.readiness() != Readiness::Incomplete {
             self.flush(shared);
             self.finish_compaction(true);
-            // Older versions of keepfs read only the snapshot.
+            // The next start then has no journal to replay.
             let is_outdated = shared.is_cache_outdated.load(Ordering::Acquire);
             if self.flushed > self.snapshot_index || is_outdated {
                 self.compact(shared);

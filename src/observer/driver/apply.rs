@@ -67,15 +67,6 @@ impl Driver {
             }
         }
         let last = tree.zxid();
-        // Older replicas do not mark their rejection of a revoked token as permanent, so check the
-        // tree.
-        let token = shared.config.certificate.subject().incarnation;
-        if tree.token(token).is_some_and(|token| token.revoked) {
-            shared.fail(format!(
-                "token {token:016x} is revoked; create a new one with `keepfs token --role \
-                 observer` on a member"
-            ));
-        }
         drop(tree);
         self.breaker.reset();
         self.publish(Batch { last, applied, reset: false });
@@ -191,7 +182,7 @@ impl Driver {
     /// Returns what the reply to `command`, if that is known, awaits on this host's mount.
     fn local_wait(&self, command: Option<&Command>) -> LocalWait {
         match command {
-            Some(command) if command.op().bypasses_own_kernel() => LocalWait::OwnChange,
+            Some(command) if command.bypasses_own_kernel() => LocalWait::OwnChange,
             Some(command) if may_be_write_back(command) => LocalWait::Nothing,
             _ if self.shared.config.guest == ObserverKind::RelaxedMount => {
                 LocalWait::EarlierChanges

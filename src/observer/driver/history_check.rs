@@ -7,7 +7,7 @@
 //!   the connection began proves such a loss.
 //! * The replica names its digest at that index or a later one, before it sends any later entry.
 //!   A digest covers all earlier entries. Until the tree has matched it, no barrier completes and
-//!   no change is proposed. Releases before 0.1.8 name none.
+//!   no change is proposed.
 //! * A projection has no digest, which would tell of entries that its host may not read. It gets an
 //!   image on each connection instead. One that is not newer than the tree is brought to the
 //!   tree's index, and replaces the tree if the two differ.

@@ -4,7 +4,7 @@
 use super::{Driver, ObserverKind};
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::peers::rpc::observer::Request;
-use crate::tree::{Command, Ino, OrphanCommand, Proposal, SessionId, Tree, WATERMARK_LEVEL, Zxid};
+use crate::tree::{Command, Ino, OrphanCommand, Proposal, SessionId, Tree, Zxid};
 use std::collections::BTreeSet;
 
 /// An orphan that is not released for one to two of these intervals is kept by name, so that the
@@ -54,10 +54,6 @@ impl Driver {
     /// Takes a release for the watermark. Returns `false` for a command that must be proposed.
     pub(super) fn take_release(&mut self, command: &Command) -> bool {
         let Command::LetGo { inodes } = command else { return false };
-        if self.shared.tree.read().level() < WATERMARK_LEVEL {
-            return false;
-        }
-
         self.watermark.released.extend(inodes);
         true
     }
@@ -91,7 +87,7 @@ impl Driver {
     /// Reports the watermark, unless the replica has it.
     pub(super) fn report_watermark(&mut self, session: SessionId) {
         let Watermark { up_to, reported, .. } = self.watermark;
-        if up_to <= reported || self.shared.tree.read().level() < WATERMARK_LEVEL {
+        if up_to <= reported {
             return;
         }
 

@@ -4,6 +4,7 @@ use super::Driver;
 use crate::observer::shared::{ClusterView, LinkEvent, Readiness};
 use crate::peers::rpc::observer::{Request, Standing};
 use crate::session::signals::BarrierId;
+use crate::tree::BASE_LEVEL;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -95,6 +96,12 @@ impl Driver {
     pub(super) fn check_caught_up(&mut self) {
         if !self.has_caught_up && self.health.has_caught_up(self.published) {
             self.has_caught_up = true;
+            if self.shared.tree.read().level() < BASE_LEVEL {
+                log::warn!(
+                    "this host opens no session until the cluster has feature level {BASE_LEVEL}: \
+                     upgrade one replica"
+                );
+            }
             self.publish_status();
         }
     }

@@ -4,7 +4,7 @@ use super::Driver;
 use crate::peers::rpc::observer::Request;
 use crate::session::READ_LEASE;
 use crate::session::signals::BarrierId;
-use crate::tree::{Proposal, SessionId, Zxid};
+use crate::tree::{BASE_LEVEL, Command, Level, Proposal, SessionId, Zxid};
 use std::sync::atomic::Ordering;
 
 /// Maximum bytes of proposals in one frame. A larger proposal is sent alone.
@@ -108,6 +108,12 @@ impl Driver {
             self.client.find_kept(&self.shared.tree.read(), now);
         }
 
+        // Below the base level no session opens. One that 0.1.9 has handed over still moves, so
+        // that it keeps its locks.
+        if self.shared.tree.read().level() < BASE_LEVEL && self.client.moving().is_none() {
+            return None;
+        }
+
         let command = self.client.session_command(replica, self.published, now)?;
         Some(Proposal { session: SessionId::NONE, sequence: 0, acknowledged: 0, command })
     }
@@ -134,5 +140,25 @@ impl Driver {
                 self.report_watermark(session);
             }
         }
+    }
+}
+
+/// Returns the feature level from which an observer submits `command`.
+///
+/// A session that 0.1.9 has handed over can exist below [`BASE_LEVEL`], where the mount's writes
+/// fail. It may then only lock and release, or `mv` would remove a file that it cannot replace.
+pub(super) fn needed_level(command: &Command) -> Level {
+    match command {
+        Command::CloseSession
+        | Command::Lock(_)
+        | Command::Unlock { .. }
+        | Command::CancelWait { .. }
+        | Command::LeaveQueue { .. }
+        | Command::DropTicket { .. }
+        | Command::EndEphemeral { .. }
+        | Command::EndEntry { .. }
+        | Command::LetGo { .. }
+        | Command::Orphans(_) => command.level(),
+        _ => command.level().max(BASE_LEVEL),
     }
 }

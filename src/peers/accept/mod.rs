@@ -236,6 +236,7 @@ fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection)
     let applied = context.handler.applied();
     let verdict =
         context.shared.authorize(&subject, &hello, applied).and_then(|(welcome, permissions)| {
+            context.shared.check_release(frames.wire(), &subject, &hello)?;
             if hello.purpose == Purpose::Messages {
                 context.shared.listener.admit(&subject.name, &hello, from.ip())?;
             }

@@ -40,9 +40,6 @@ pub(super) struct ConnectionTable {
     mounts_max: usize,
 }
 
-/// The released `Listener` is unwind safe. A panic leaves no connection half added or removed.
-impl std::panic::UnwindSafe for ConnectionTable {}
-
 #[derive(Default)]
 struct State {
     last_id: u64,

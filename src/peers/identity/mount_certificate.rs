@@ -201,7 +201,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 impl Stored {
-    /// The endorsements come last, where releases before 0.1.8 ignore them.
+    /// The endorsements come last, because a file of a release before 0.1.8 ends without them.
     fn encode(&self) -> Zeroizing<Vec<u8>> {
         let parts = (&*self.key, &self.grant, &self.endorsements);
         let encoded = bincode::encode_to_vec(parts, bincode::config::standard());

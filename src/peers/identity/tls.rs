@@ -126,9 +126,11 @@ pub fn key_number(certificate: &CertificateDer<'_>) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-/// The ALPN protocol name by which a process signals that it accepts frames in pieces. Older
-/// releases offer none.
-pub(in crate::peers) const READS_PIECES: &[u8] = b"keepfs-pieces";
+/// The application protocol of this release, and that of 0.1.9. A peer's choice tells its release.
+pub(in crate::peers) const PROTOCOL: &[u8] = b"keepfs-0.2";
+const PROTOCOL_OF_0_1_9: &[u8] = b"keepfs-pieces";
+/// The protocols that TLS offers, in the order of preference.
+const PROTOCOLS: [&[u8]; 2] = [PROTOCOL, PROTOCOL_OF_0_1_9];
 
 /// Returns the TLS client configuration for enrollment. It presents no certificate and trusts only
 /// the CA with the token's `fingerprint`.
@@ -150,7 +152,7 @@ pub(super) fn server(
         .map_err(failed)?;
     // Send no session tickets: a dialer that only writes would never read them.
     server.send_tls13_tickets = 0;
-    server.alpn_protocols = vec![READS_PIECES.to_vec()];
+    server.alpn_protocols = PROTOCOLS.map(Vec::from).into();
     Ok(Arc::new(server))
 }
 
@@ -171,11 +173,11 @@ pub(super) fn client_with(
     Ok(finish_client_config(client(verifier)?.with_client_auth_cert(chain, key).map_err(failed)?))
 }
 
-/// Completes a client configuration: no session resumption, no SNI, and the ALPN name.
+/// Completes a client configuration: no session resumption, no SNI, and the ALPN names.
 fn finish_client_config(mut client: ClientConfig) -> Arc<ClientConfig> {
     client.resumption = rustls::client::Resumption::disabled();
     client.enable_sni = false;
-    client.alpn_protocols = vec![READS_PIECES.to_vec()];
+    client.alpn_protocols = PROTOCOLS.map(Vec::from).into();
     Arc::new(client)
 }
 

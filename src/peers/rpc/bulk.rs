@@ -297,7 +297,7 @@ pub fn call(
     replicas.iter().fold(no_replica, |result, address| result.or_else(|_| call(address)))
 }
 
-fn open_call(mut frames: Frames, service: &str) -> io::Result<Call> {
+pub(in crate::peers) fn open_call(mut frames: Frames, service: &str) -> io::Result<Call> {
     frames.send(kind::BULK_REQUEST, &Request::Call { service: service.into() })?;
     match frames.next_frame()? {
         (kind::BULK_READY, _) => Call::new(frames),

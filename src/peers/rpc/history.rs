@@ -8,10 +8,7 @@ use bincode::{Decode, Encode};
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
-/// The service that takes a zxid, for hosts that lack [`SELECT_SERVICE`].
-pub(crate) const SERVICE: Endpoint<Zxid, Transfer> = Endpoint::new("history", TIMEOUT);
-pub(crate) const SELECT_SERVICE: Endpoint<Selection, Transfer> =
-    Endpoint::new("history-select", TIMEOUT);
+pub(crate) const SERVICE: Endpoint<Selection, Transfer> = Endpoint::new("history-select", TIMEOUT);
 /// How long the replica may stay silent. It waits less than that for its disk and its peers.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,28 +25,22 @@ pub(crate) enum Transfer {
     End(Result<(), String>),
 }
 
-/// Reads all records back from `from`, from a replica of any release.
+/// Reads all records back from `from`.
 pub(crate) fn read_back(
     dial: &dyn Fn(&str) -> io::Result<Call>,
     from: Zxid,
     each: Sink<'_>,
 ) -> io::Result<()> {
-    match select(dial, &Selection::everything(from), each) {
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            receive(SERVICE.open(dial, &from)?, each)
-        }
-        result => result,
-    }
+    select(dial, &Selection::everything(from), each)
 }
 
-/// Reads the selected records. Fails with `Unsupported` if no replica takes the call.
+/// Reads the selected records.
 pub(crate) fn select(
     dial: &dyn Fn(&str) -> io::Result<Call>,
     selection: &Selection,
     each: Sink<'_>,
 ) -> io::Result<()> {
-    let call = SELECT_SERVICE.open(dial, selection);
-    receive(call.map_err(|error| io::Error::new(ErrorKind::Unsupported, error))?, each)
+    receive(SERVICE.open(dial, selection)?, each)
 }
 
 /// Receives the blocks that [`send`] sends.

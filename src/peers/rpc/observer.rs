@@ -9,8 +9,8 @@ use crate::peers::wire::dial::dial_until;
 use crate::peers::wire::framed::{Frames, append, kind};
 use crate::peers::wire::split::{ReadHalf, WriteHalf};
 use crate::peers::wire::tls_stream::AuthenticationError;
-use crate::replica::Mark;
 use crate::replica::clients::observers::Notice;
+use crate::replica::{InterestReply, Mark};
 use crate::tree::{Command, Proposal, ReplicaId, SessionId, Zxid};
 use bincode::{Decode, Encode};
 use std::io;
@@ -30,8 +30,8 @@ pub(crate) const PREPARE_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a replica repeats its status. After 2 s of silence, an observer looks
 /// for another replica.
 pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(700);
-/// The same after the status that goes with a keep-alive's ack, from feature level 5. The next ack
-/// normally comes first, so an idle observer gets no other packet.
+/// The same after the status that goes with a keep-alive's ack. The next ack normally comes first,
+/// so an idle observer gets no other packet.
 pub(crate) const STATUS_INTERVAL_AFTER_ACK: Duration = Duration::from_millis(1500);
 
 /// A message from an observer to its replica. The order of the variants is part of the wire format.
@@ -94,11 +94,15 @@ pub enum Update {
 impl Update {
     /// Returns `None` if the notice only asks to send the queued entries.
     pub(crate) fn of_notice(notice: Notice) -> Option<Update> {
+        let interest = |id, as_of| Update::Interest { id, as_of };
+
         Some(match notice {
             Notice::KeptAlive { session, sent } => Update::KeptAlive { session, sent },
             Notice::Shown { zxid } => Update::Shown { zxid },
             Notice::Awaited { zxid } => Update::Awaited { zxid },
-            Notice::Interest { id, as_of } => Update::Interest { id, as_of },
+            Notice::Interest { id, as_of } => interest(id, as_of),
+            Notice::Delays(delay) => InterestReply::Delays(delay).encode(interest),
+            Notice::MoveTo(replica) => InterestReply::MoveTo(replica).encode(interest),
             Notice::News => return None,
         })
     }
@@ -225,6 +229,7 @@ impl WriteHalf {
 }
 
 impl Frames<ReadHalf> {
+    #[cfg(feature = "testing")]
     pub fn next_request(&mut self) -> io::Result<Request> {
         self.expect(kind::REQUEST)
     }

@@ -4,8 +4,9 @@
 //!
 //! "bincode" means bincode 2 in its standard configuration, and "LE" little-endian.
 //!
-//! Connections use TLS 1.3 with certificates at both ends and no session tickets. They carry the
-//! frames of `frame.rs`, in version 3, of these kinds:
+//! Connections use TLS 1.3 with certificates at both ends and no session tickets. The application
+//! protocol is `keepfs-0.2`, or `keepfs-pieces` with 0.1.9. They carry the frames of `frame.rs`, in
+//! version 3, of these kinds:
 //!
 //! - 1, 2: `Hello` (at most 4 KiB) and `Welcome`: the sender's identity, and whether it is
 //!   admitted; bincode
@@ -26,8 +27,7 @@
 //! The payload is a `PeerMessage` in bincode. Read leases, early acknowledgments and other signals
 //! travel in spare fields of these and of the observers' messages. `session/signals.rs` lists them.
 //!
-//! Only older versions send `Stand` (an early acknowledgment) and `Recall` (answered with
-//! `Discharge`).
+//! `Stand`, `Recall` and `Discharge` are unused, and keep their numbers.
 //!
 //! # Observer messages
 //!
@@ -49,11 +49,10 @@
 //!
 //! An observer without a cache calls the service `prepare-restart` on each replica before a
 //! restart. The replica writes a snapshot if its log is long, and answers with an empty frame.
-//! Earlier releases refuse the call.
 //!
 //! A replica with a stalled disk calls the service `disk-stall` on each peer. It sends a JSON
 //! string with `member`, `data` and `seconds` four times a second, and hangs up when the stall
-//! ends. A release without the service refuses the call.
+//! ends.
 //!
 //! Each replica keeps a call to the service `health` open on each peer, and sends a JSON string
 //! with `disk`, `lost_mount` and `wrong_key_file` every second. A report is valid for 15 s.
@@ -68,16 +67,15 @@
 //!
 //! Observers and replicas read the history's blocks through the call `history-select`. They send a
 //! `Selection` (`src/tree/history/keys.rs`), and receive blocks from its zxid backward, with at
-//! least the selected records. If a replica refuses that call, they use the call `history`, which
-//! takes a zxid and yields all records. Neither depends on the feature level.
+//! least the selected records.
 //!
 //! Commands with `--cluster` call the service `query` (`src/admin/query.rs`).
 //!
 //! # Pieces
 //!
 //! A frame of kind 6, 7 or 12 can be split into pieces of at most 32 KiB. Whole frames may come
-//! between. Pieces are sent only if TLS has negotiated the application protocol `keepfs-pieces`.
-//! A second connection, as between replicas, would halve the number of observers per replica.
+//! between. A second connection, as between replicas, would halve the number of observers per
+//! replica.
 //!
 //! The pacer's period is 100 ms plus two round trips, and its window at least 16 KiB. In return for
 //! short queues, keepfs yields to other programs that fill them.
@@ -99,9 +97,9 @@
 //! | CLUSTER | 32 hex digits, or `-` during bootstrap or join |
 //!
 //! An endorsement is a certificate for a CA's own key, with the URI `keepfs-endorses:` and the
-//! SHA-256 of another certificate in hex. From 0.1.8 on, a peer's certificate is also accepted if
-//! its chain has an endorsement of it by a trusted CA. A listening replica's chain ends with the
-//! certificates of the CAs that it has retired.
+//! SHA-256 of another certificate in hex. A peer's certificate is also accepted if its chain has an
+//! endorsement of it by a trusted CA. A listening replica's chain ends with the certificates of the
+//! CAs that it has retired.
 //!
 //! # Join tokens
 //!

@@ -7,7 +7,6 @@ use super::frame::PIECE_BYTES;
 use super::pacer::Pacer;
 use super::tls_stream::{Reservation, TlsStream, tls_error};
 use super::{fragments, socket};
-use crate::peers::identity::READS_PIECES;
 use bytes::Bytes;
 use rustls::Connection;
 use std::collections::VecDeque;
@@ -62,12 +61,11 @@ impl PolledStream {
             log::debug!("keep-alives may wait behind the socket's send buffer: {error}");
         }
 
-        let may_split = tls.alpn_protocol() == Some(READS_PIECES);
         Ok(PolledStream {
             stream,
             tls,
             reads_left: 0,
-            queued: FrameQueue { may_split, ..FrameQueue::default() },
+            queued: FrameQueue::default(),
             chunk: Bytes::new(),
             pacer: Pacer::default(),
             full_since: None,
@@ -167,8 +165,6 @@ impl Drop for PolledStream {
 struct FrameQueue {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// Whether the peer can join pieces.
-    may_split: bool,
     /// Whether the first of `frames` is the rest of a frame that is being sent in pieces.
     is_in_pieces: bool,
 }
@@ -179,8 +175,7 @@ impl FrameQueue {
         self.frames.push_back(frame);
     }
 
-    /// Appends frames and pieces to `chunk` until it has the size of a piece. A large frame that
-    /// may not be split is a chunk of its own.
+    /// Appends frames and pieces to `chunk` until it has the size of a piece.
     fn take_chunk(&mut self, mut chunk: Vec<u8>) -> Bytes {
         while chunk.len() < PIECE_BYTES
             && let Some(mut frame) = self.frames.pop_front()
@@ -189,7 +184,7 @@ impl FrameQueue {
             if is_whole {
                 self.bytes -= frame.len();
                 chunk.extend_from_slice(&frame);
-            } else if self.may_split {
+            } else {
                 let piece = frame.split_to(frame.len().min(PIECE_BYTES));
                 self.bytes -= piece.len();
                 self.is_in_pieces = !frame.is_empty();
@@ -197,12 +192,6 @@ impl FrameQueue {
                 if self.is_in_pieces {
                     self.frames.push_front(frame);
                 }
-            } else if chunk.is_empty() {
-                self.bytes -= frame.len();
-                return frame;
-            } else {
-                self.frames.push_front(frame);
-                break;
             }
         }
 
@@ -221,9 +210,9 @@ mod tests {
 
     /// Queues a small frame, one of two and a half pieces, and a small one. Returns the large one,
     /// and all chunks. The second chunk starts with urgent bytes.
-    fn chunks(may_split: bool) -> (Vec<u8>, Vec<Bytes>) {
+    fn chunks() -> (Vec<u8>, Vec<Bytes>) {
         let large = Vec::from_iter((0..5 * PIECE_BYTES / 2).map(|at| (at % 251) as u8));
-        let mut queue = FrameQueue { may_split, ..FrameQueue::default() };
+        let mut queue = FrameQueue::default();
         for frame in [vec![1], large.clone(), vec![2]] {
             queue.push(frame.into());
         }
@@ -237,17 +226,11 @@ mod tests {
 
     #[test]
     fn urgent_frames_go_between_the_pieces_of_a_large_one() {
-        let (large, chunks) = chunks(true);
+        let (large, chunks) = chunks();
         let pieces = Vec::from_iter(fragments::split(&large));
 
         let expected: [[&[u8]; 2]; 3] =
             [[&[1], &pieces[0]], [&URGENT, &pieces[1]], [&pieces[2], &[2]]];
         assert!(chunks == expected.map(|parts| parts.concat()));
-    }
-
-    #[test]
-    fn a_peer_that_joins_no_pieces_gets_a_large_frame_whole() {
-        let (large, chunks) = chunks(false);
-        assert!(chunks == [vec![1], URGENT.to_vec(), large, vec![2]]);
     }
 }

@@ -10,7 +10,6 @@ use super::frame::PIECE_BYTES;
 use super::pacer::Pacer;
 use super::tls_stream::{TlsStream, with_socket_timeout};
 use super::{fragments, socket};
-use crate::peers::identity::READS_PIECES;
 use crate::util::threads;
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -29,7 +28,6 @@ struct Inner {
     tls: Mutex<Connection>,
     /// The write lock. It ensures that records are sent in the order in which they were encrypted.
     write_lock: Mutex<Pacer>,
-    peer_reads_pieces: bool,
     backlog: Mutex<Backlog>,
 }
 
@@ -54,7 +52,6 @@ pub(crate) fn split(wire: TlsStream) -> (WriteHalf, ReadHalf) {
     }
     let inner = Arc::new(Inner {
         stream,
-        peer_reads_pieces: tls.alpn_protocol() == Some(READS_PIECES),
         tls: Mutex::new(tls),
         write_lock: Mutex::default(),
         backlog: Mutex::default(),
@@ -84,15 +81,14 @@ impl WriteHalf {
         Ok(())
     }
 
-    /// Sends one frame, in pieces if it is large and the peer supports that. Before each piece it
-    /// calls `yield_to`, which may send urgent frames with [`WriteHalf::write`]. Only one thread
-    /// may call this at a time.
+    /// Sends one frame, in pieces if it is large. Before each piece it calls `yield_to`, which may
+    /// send urgent frames with [`WriteHalf::write`]. Only one thread may call this at a time.
     pub(crate) fn write_in_pieces(
         &self,
         frame: &[u8],
         mut yield_to: impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
-        if frame.len() <= PIECE_BYTES || !self.0.peer_reads_pieces {
+        if frame.len() <= PIECE_BYTES {
             return yield_to().and_then(|()| self.write(frame));
         }
         fragments::split(frame).try_for_each(|piece| yield_to().and_then(|()| self.write(&piece)))

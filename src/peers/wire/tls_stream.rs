@@ -110,6 +110,11 @@ impl TlsStream {
         self.tls.peer_certificates().unwrap_or_default()
     }
 
+    /// Returns the application protocol that TLS has negotiated.
+    pub(crate) fn protocol(&self) -> Option<&[u8]> {
+        self.tls.alpn_protocol()
+    }
+
     pub fn stream(&self) -> &Arc<TcpStream> {
         &self.stream
     }

@@ -8,10 +8,9 @@ mod ending;
 
 pub(crate) use ending::{Ending, ends_before_exec};
 
-use super::{Process, hidden};
+use super::hidden;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use std::collections::BTreeMap;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -155,26 +154,6 @@ pub fn group(process: u32) -> Option<u32> {
 /// Returns the name (`comm`) of a process, normally that of its program.
 pub fn name(process: u32) -> Option<String> {
     field(&Status::read(process)?.0, "Name:").map(str::to_owned)
-}
-
-/// Returns all unreaped descendants of a process, including those in other sessions and those whose
-/// parent is blocked while exiting.
-pub fn descendants(ancestor: u32) -> Vec<Process> {
-    let mut children: BTreeMap<u32, Vec<Process>> = BTreeMap::new();
-    for process in super::all_processes() {
-        let status = Status::read(process.id);
-        if let Some(parent) = status.and_then(|status| status.number("PPid:")) {
-            children.entry(parent).or_default().push(process);
-        }
-    }
-    let mut found = children.remove(&ancestor).unwrap_or_default();
-    let mut index = 0;
-    while let Some(process) = found.get(index) {
-        let next = children.remove(&process.id).unwrap_or_default();
-        found.extend(next);
-        index += 1;
-    }
-    found
 }
 
 /// Returns whether this process ignores `signal`, as under `nohup`.

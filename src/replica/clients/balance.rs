@@ -7,7 +7,6 @@ use super::observers::{Notice, Relay};
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::replica::session_table::SessionTable;
-use crate::session::signals::InterestReply;
 use crate::tree::{ReplicaId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +51,7 @@ impl Balancer {
         let earlier = here.filter(|(session, _)| Some(**session) <= last_asked);
 
         for (to, (session, client)) in plan(own, loads).into_iter().zip(later.chain(earlier)) {
-            outbox.notify(*client, Notice::of_interest(InterestReply::MoveTo(to)));
+            outbox.notify(*client, Notice::MoveTo(to));
             self.last_asked = Some(*session);
         }
     }

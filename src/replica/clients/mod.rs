@@ -307,7 +307,7 @@ impl Clients {
         let answer = answer();
         let shows = (answer.is_ok() && affects_mounts).then_some(zxid);
         let result = client.check(session, PendingResult { id, shows, answer });
-        let exempt = if proposal.command.op().bypasses_own_kernel() { NO_MOUNT } else { client_id };
+        let exempt = if proposal.command.bypasses_own_kernel() { NO_MOUNT } else { client_id };
         self.deliver(ctx, coherence, (exempt, session), Extent::Entry, result);
         true
     }

@@ -20,7 +20,7 @@ use crate::replica::outbox::Outbox;
 use crate::session::interest::Mark;
 use crate::session::{ClientId, PendingResult, is_of_observer};
 use crate::tree::{
-    Change, Command, Name, Op, Permission, Proposal, ReplicaId, Reply, SessionId, Tree, Zxid,
+    Change, Command, Name, Permission, Proposal, ReplicaId, Reply, SessionId, Tree, Zxid,
 };
 use crate::util::rules::Rule;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,18 +78,18 @@ pub fn may_propose(
     proposal: &Proposal,
     tree: &Tree,
 ) -> Option<bool> {
-    match proposal.command.op() {
-        Op::OpenSession { host, client, replica, .. } => Some(
+    match &proposal.command {
+        Command::OpenSession { host, client, replica, .. } => Some(
             proposal.session == SessionId::NONE
-                && (host, replica) == (&observer.host, by)
+                && (host, *replica) == (&observer.host, by)
                 && is_of_observer(client, &observer.client),
         ),
-        Op::MoveSession { session, replica, .. } => {
-            let is_own = observer.owns(session, tree)?;
-            Some(is_own && proposal.session == SessionId::NONE && replica == by)
+        Command::MoveSession { session, replica, .. } => {
+            let is_own = observer.owns(*session, tree)?;
+            Some(is_own && proposal.session == SessionId::NONE && *replica == by)
         }
         _ if proposal.session == SessionId::NONE => Some(false),
-        op => match op.permission() {
+        command => match command.permission() {
             Permission::AnySession | Permission::ReplicaSessionWhenApplied => {
                 observer.owns(proposal.session, tree)
             }

@@ -4,8 +4,8 @@
 use crate::replica::context::Context;
 use crate::replica::outbox::Outbox;
 use crate::tree::{
-    OBSERVER_PREFIX, Op, OrphanCommand, Proposal, ReplicaId, ReplicaWatermark, SessionId, Tree,
-    Zxid,
+    Command, OBSERVER_PREFIX, OrphanCommand, Proposal, ReplicaId, ReplicaWatermark, SessionId,
+    Tree, Zxid,
 };
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ impl ObserverWatermarks {
 
 /// Returns the watermark that a proposal reports, if it is such a report.
 pub(crate) fn reported_by(proposal: &Proposal) -> Option<Zxid> {
-    let Op::Orphans(payload) = proposal.command.op() else { return None };
+    let Command::Orphans(payload) = &proposal.command else { return None };
     let Ok(OrphanCommand::Report(up_to)) = payload.decode() else { return None };
     Some(up_to)
 }

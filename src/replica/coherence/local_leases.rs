@@ -15,16 +15,16 @@ pub(super) struct AbandonedLease {
 }
 
 impl Coherence {
+    /// Returns whether the client's mount may get a lease now.
+    pub(crate) fn may_lease(&self, client: ClientId) -> bool {
+        let Some(mount) = self.mounts.get(&client) else { return false };
+        self.is_member() && !(self.is_stopping && mount.observer.is_some())
+    }
+
     /// Starts a lease for a barrier that begins now. Returns `false` if the client may have none.
     pub(crate) fn grant_lease(&mut self, client: ClientId, now: u64) -> bool {
-        if !self.is_member() {
-            return false;
-        }
-
-        let Some(mount) = self.mounts.get_mut(&client) else { return false };
-        if self.is_stopping && mount.observer.is_some() {
-            return false;
-        }
+        let may_lease = self.may_lease(client);
+        let Some(mount) = self.mounts.get_mut(&client).filter(|_| may_lease) else { return false };
 
         mount.leased_until = Some(now + READ_LEASE);
         self.leased.insert(client);

@@ -24,7 +24,6 @@
 mod any_interest;
 mod delays;
 mod local_leases;
-pub(crate) mod old_followers;
 mod peer_leases;
 mod replies;
 #[cfg(test)]
@@ -38,7 +37,7 @@ use super::effects::Notice;
 use super::outbox::Outbox;
 use super::{Answer, PeerMessage};
 use crate::session::interest::Mark;
-use crate::session::signals::{InterestReply, Position};
+use crate::session::signals::Position;
 use crate::session::{
     ClientId, Interest, PathEffect, PendingResult, UnansweredNames, revoke_grant,
 };
@@ -563,7 +562,7 @@ impl Coherence {
     /// are asked for confirmations that nobody waits for, to see whether they stay slow.
     fn report_delays(&mut self, ctx: &Context, outbox: &mut Outbox) {
         for (client, delay) in self.delays.tick(ctx.now.monotonic, ctx.config.heartbeat / 2) {
-            outbox.notify(client, Notice::of_interest(InterestReply::Delays(delay)));
+            outbox.notify(client, Notice::Delays(delay));
         }
 
         for client in self.delays.to_probe() {

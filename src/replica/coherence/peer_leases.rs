@@ -6,8 +6,6 @@
 //!
 //! A lease needs a quorum to answer a heartbeat that names its holder. Each vote repeats the names
 //! that the voter has heard within one lease, so a new leader learns of every earlier lease.
-//!
-//! Older releases ignore these marks. As leaders they name nobody, and their votes name everybody.
 
 use crate::session::READ_LEASE;
 use crate::session::signals::{Holders, LeaseMark, RaftSignal, RoundId};

@@ -170,7 +170,7 @@ impl Coherence {
         }
     }
 
-    /// The entries stay awaited, because an older release needs the visible index.
+    /// The entries stay awaited, so that the visible index is reported too.
     fn report_single_entries(&mut self, outbox: &mut Outbox) {
         let shown = self.awaited_mounts().map(|mount| mount.last_shown(self.applied));
         let last = shown.fold(self.min_abandoned(), Zxid::min);

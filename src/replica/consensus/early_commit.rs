@@ -13,7 +13,6 @@
 //!   entry, because it judges the followers' messages by them.
 //!
 //! An offer is an empty append with [`RaftSignal::Offer`], and its `index` is the offered entry.
-//! Older releases treat it as an ordinary empty append.
 
 use super::read_index::{ReadIndexQueue, ReadRequest};
 use crate::replica::context::Context;

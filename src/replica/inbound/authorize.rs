@@ -4,7 +4,9 @@
 //! send, based on the member list and the session table.
 
 use crate::replica::PeerMessage;
-use crate::tree::{Level, OBSERVER_PREFIX, Op, Permission, Proposal, ReplicaId, SessionId, Zxid};
+use crate::tree::{
+    Command, Level, OBSERVER_PREFIX, Permission, Proposal, ReplicaId, SessionId, Zxid,
+};
 
 /// The largest allowed `session_timeout`, in milliseconds.
 const SESSION_TIMEOUT_MAX_MS: u32 = 3_600_000;
@@ -72,8 +74,8 @@ pub(crate) fn authorize_proposal(
     proposal: &Proposal,
     context: &ProposalContext<'_>,
 ) -> ProposalVerdict {
-    let op = proposal.command.op();
-    if op.level() > context.level {
+    let command = &proposal.command;
+    if command.level() > context.level {
         // An entry that is not applied yet may raise the level.
         return match context.applied < context.last {
             true => ProposalVerdict::Defer,
@@ -84,12 +86,14 @@ pub(crate) fn authorize_proposal(
     }
 
     if proposal.session == SessionId::NONE {
-        return match &op {
-            Op::MoveSession { replica, .. } if *replica == context.from => ProposalVerdict::Propose,
-            Op::MoveSession { .. } => {
+        return match command {
+            Command::MoveSession { replica, .. } if *replica == context.from => {
+                ProposalVerdict::Propose
+            }
+            Command::MoveSession { .. } => {
                 ProposalVerdict::Reject("it moves a session to another replica")
             }
-            Op::OpenSession { host, client, replica, timeout_ms, .. } => {
+            Command::OpenSession { host, client, replica, timeout_ms, .. } => {
                 // An observer opens its session under its own host name.
                 let is_name_allowed = context.name.is_some_and(|name| name.as_bytes() == &host[..])
                     || context.name.is_some() && client.starts_with(OBSERVER_PREFIX);
@@ -101,17 +105,19 @@ pub(crate) fn authorize_proposal(
                     false => ProposalVerdict::Reject("it opens a session that is not its own"),
                 }
             }
-            Op::DeclareProgram { replica, .. } if *replica == context.from => {
+            Command::DeclareProgram { replica, .. } if *replica == context.from => {
                 ProposalVerdict::Propose
             }
-            Op::Watermark(mark) if mark.decode().is_ok_and(|it| it.replica == context.from) => {
+            Command::Watermark(mark)
+                if mark.decode().is_ok_and(|it| it.replica == context.from) =>
+            {
                 ProposalVerdict::Propose
             }
             _ => ProposalVerdict::Reject("only the leader may propose its command"),
         };
     }
 
-    if op.permission() == Permission::Sessionless {
+    if command.permission() == Permission::Sessionless {
         return ProposalVerdict::Reject("its command is not allowed in a session");
     }
     match context.session_owner {

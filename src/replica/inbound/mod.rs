@@ -113,11 +113,6 @@ impl InboundFilter {
         self.last_seen.get(&id).map(|at| ctx.now.monotonic.saturating_sub(*at))
     }
 
-    /// Returns each peer with the arrival time of its last message.
-    pub(crate) fn last_seen(&self) -> Vec<(ReplicaId, u64)> {
-        self.last_seen.iter().map(|(id, at)| (*id, *at)).collect()
-    }
-
     /// Treats a peer as inactive until its next message.
     pub(crate) fn mark_inactive(&mut self, peer: ReplicaId) {
         self.last_seen.remove(&peer);

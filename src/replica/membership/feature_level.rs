@@ -3,23 +3,30 @@
 //! Each member declares its version in the log, and the leader raises the level once all members
 //! support it. A member that is down holds the level back until it is upgraded or removed.
 //!
-//! The exception is an initial member that is absent and has never declared a version. The leader
+//! One exception is an initial member that is absent and has never declared a version. The leader
 //! declares the level of the others on its behalf, so that a new cluster has every feature as soon
 //! as it has a quorum. Every release applies such an entry in the same way. If the member arrives
 //! with an older release, it stops at the entry that raised the level.
+//!
+//! The other is [`BASE_LEVEL`], without which no session opens. A member that lacks it could not
+//! connect, so the leader declares it for all that have not done so. A leader of 0.1.9 does not,
+//! and is asked to hand over.
 
-use crate::replica::Failure;
 use crate::replica::context::Context;
 use crate::replica::effects::Fatal;
 use crate::replica::inbound::InboundFilter;
 use crate::replica::outbox::Outbox;
+use crate::replica::{Failure, PeerMessage};
 use crate::session::RETRY_AFTER;
-use crate::tree::{Command, FIRST_LEVEL, Level, Member, Newer, Program, Refusal, Tree};
+use crate::session::signals::UNAWAITED;
+use crate::tree::{
+    BASE_LEVEL, Command, FIRST_LEVEL, Level, Member, Newer, Program, Refusal, ReplicaId, Tree,
+};
 
 /// The version that the leader declares for an absent member.
 const UNKNOWN_VERSION: &str = "unknown";
-/// The longest that a new cluster's sessions wait for its level, in nanoseconds.
-const FIRST_RAISE_WAIT: u64 = 3_000_000_000;
+/// The election timeouts that a leader gets to reach the base level, before it is asked to resign.
+const HANDOVER_AFTER: u64 = 3;
 
 /// The feature levels recorded in the tree, and the retry timers for changing them.
 pub(crate) struct FeatureLevels {
@@ -28,16 +35,18 @@ pub(crate) struct FeatureLevels {
     supported_by_all: Level,
     /// Whether the tree's record of this replica's version is out of date.
     undeclared: bool,
-    /// Whether a peer has declared another version than this replica's, or none.
-    has_other_versions: bool,
     /// When to propose the declaration next.
     declare_at: u64,
     raise_at: u64,
     holdback: Option<Holdback>,
     /// When to declare for absent members next.
     declare_absent_at: u64,
-    /// When this replica first knew a leader.
-    led_since: Option<u64>,
+    /// The members that keep the cluster below the base level, with their last known versions.
+    below_base: Vec<(ReplicaId, String)>,
+    /// When to act for those next.
+    reach_base_at: u64,
+    /// The members that have declared another build than this replica's.
+    other_builds: Vec<ReplicaId>,
 }
 
 /// The voters that keep the level from rising only because their version is unknown.
@@ -73,12 +82,13 @@ impl Default for FeatureLevels {
             cluster: FIRST_LEVEL,
             supported_by_all: FIRST_LEVEL,
             undeclared: false,
-            has_other_versions: false,
             declare_at: 0,
             raise_at: 0,
             holdback: None,
             declare_absent_at: 0,
-            led_since: None,
+            below_base: Vec::new(),
+            reach_base_at: 0,
+            other_builds: Vec::new(),
         }
     }
 }
@@ -89,15 +99,9 @@ impl FeatureLevels {
         self.cluster
     }
 
-    /// Returns whether a new cluster is about to leave the first level. Sessions open after that,
-    /// so whoever has written can use every feature. A member that holds the level back delays
-    /// them only for a while.
-    pub(crate) fn awaits_first_raise(&self, ctx: &Context) -> bool {
-        let waited = self.led_since.map_or(0, |since| ctx.now.monotonic.saturating_sub(since));
-
-        self.cluster == FIRST_LEVEL
-            && ctx.config.program.level > FIRST_LEVEL
-            && waited < FIRST_RAISE_WAIT
+    /// Returns whether the cluster has the level that sessions need.
+    pub(crate) fn allows_sessions(&self, ctx: &Context) -> bool {
+        self.cluster >= base_level(ctx)
     }
 
     /// Reloads the levels after a change of the members, their versions or the cluster's level.
@@ -108,13 +112,18 @@ impl FeatureLevels {
         self.undeclared = is_member && tree.cluster().is_some() && known != ctx.config.program;
         self.holdback = Holdback::find(tree);
 
-        let version = |member: &Member| tree.program(member.id).cloned().unwrap_or_default();
-        let mut peers = tree.members().iter().filter(|member| member.id != ctx.config.id);
-        self.has_other_versions = peers.any(|peer| version(peer) != ctx.config.program);
-    }
-
-    pub(crate) fn has_other_versions(&self) -> bool {
-        self.has_other_versions
+        self.below_base.clear();
+        self.other_builds.clear();
+        for member in tree.members().iter().filter(|member| member.id != ctx.config.id) {
+            let program = tree.program(member.id);
+            if program.is_some_and(|it| *it != ctx.config.program) {
+                self.other_builds.push(member.id);
+            }
+            if program.map_or(FIRST_LEVEL, |it| it.level) < base_level(ctx) {
+                let version = program.map_or(UNKNOWN_VERSION, |it| &it.version);
+                self.below_base.push((member.id, version.to_owned()));
+            }
+        }
     }
 
     /// Rejects a command that needs a higher level than the cluster has.
@@ -125,17 +134,44 @@ impl FeatureLevels {
     /// Declares this replica's version if needed. On the leader, also raises the level.
     pub(crate) fn tick(&mut self, ctx: &Context, outbox: &mut Outbox, inbound: &InboundFilter) {
         let now = ctx.now.monotonic;
-        if ctx.leadership.leader.is_some() {
-            self.led_since.get_or_insert(now);
-        }
-
         if self.undeclared && ctx.leadership.leader.is_some() && now >= self.declare_at {
             self.declare_at = now + RETRY_AFTER;
             let (replica, program) = (ctx.config.id, ctx.config.program.clone());
             outbox.propose(Command::DeclareProgram { replica, program });
         }
         self.declare_absent(ctx, outbox, inbound);
+        self.reach_base(ctx, outbox);
         self.raise(ctx, outbox);
+    }
+
+    /// Declares the base level for the members that have not done so within an election timeout of
+    /// this leader. They keep their versions, so each still holds back the higher levels.
+    ///
+    /// A follower asks for the leadership if a leader of another build fails to do that.
+    fn reach_base(&mut self, ctx: &Context, outbox: &mut Outbox) {
+        let now = ctx.now.monotonic;
+        let Some(leader) = ctx.leadership.leader else { return };
+        // Until its own declaration is applied, this replica may only be behind.
+        if self.allows_sessions(ctx) || self.undeclared || self.below_base.is_empty() {
+            return;
+        }
+
+        let timeouts = if ctx.leadership.is_local { 1 } else { HANDOVER_AFTER };
+        let due = ctx.leadership.since + timeouts * ctx.config.election_timeout;
+        if now < due.max(self.reach_base_at) {
+            return;
+        }
+        self.reach_base_at = now + RETRY_AFTER;
+
+        if ctx.leadership.is_local {
+            for (replica, version) in self.below_base.iter().cloned() {
+                let program = Program { level: base_level(ctx), version };
+                outbox.propose(Command::DeclareProgram { replica, program });
+            }
+        } else if ctx.raw.raft.promotable() && self.other_builds.contains(&leader) {
+            ::log::info!("the leader does not reach the base level: asking for the leadership");
+            outbox.send(leader, PeerMessage::Lead { id: UNAWAITED, member: ctx.config.id });
+        }
     }
 
     /// On the leader, declares a level for each voter of an unknown version that is not running.
@@ -176,6 +212,12 @@ impl FeatureLevels {
             outbox.propose(Command::RaiseLevel { to: self.supported_by_all });
         }
     }
+}
+
+/// Returns the level that sessions need. Only the scripted tests of Raft run a build below
+/// [`BASE_LEVEL`], so that their logs have no entries about levels.
+fn base_level(ctx: &Context) -> Level {
+    BASE_LEVEL.min(ctx.config.program.level)
 }
 
 /// Fails if this build does not support the cluster's level, because it could misinterpret

@@ -5,8 +5,8 @@ use crate::replica::MembersAnswer;
 use crate::tree::{Incarnation, Level, Member, ReplicaId, check_address, check_name};
 use raft::eraftpb::ConfChangeType;
 
-/// Phrases of the refusals that last until an operator acts. All releases send a refusal as text,
-/// so these must not change.
+/// Phrases of the refusals that last until an operator acts. A refusal travels as text, also to
+/// and from the previous release, so these must not change.
 const TOO_OLD: &str = "runs an older keepfs";
 const ADDRESS_TAKEN: &str = "is the address of";
 const NAME_TAKEN: &str = "is a member already";

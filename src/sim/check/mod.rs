@@ -20,7 +20,7 @@ pub(crate) mod voters;
 use super::{MILLISECOND, SECOND, layout};
 use crate::replica::Batch;
 use crate::tree::{
-    Change, Command, FIRST_LEVEL, Ino, Level, NewContents, Op, Proposal, Publish, SessionId, Tree,
+    Change, Command, FIRST_LEVEL, Ino, Level, NewContents, Proposal, Publish, SessionId, Tree,
     Write, WriteCommand, WritePosition, Zxid, entry,
 };
 use linearizability::{Operation, find_violation};
@@ -400,9 +400,9 @@ impl Checker {
 
 /// Returns the write that a command makes, in place or by publishing a draft.
 fn as_write(command: &Command) -> Option<Write> {
-    match command.op() {
-        Op::Write(write) => Some(write.clone()),
-        Op::Writer(payload) => match payload.decode().ok()? {
+    match command {
+        Command::Write(write) => Some(write.clone()),
+        Command::Writer(payload) => match payload.decode().ok()? {
             WriteCommand::Publish(Publish { ino, contents: NewContents::Whole(new), .. }) => {
                 let data = new.to_content()?.read(0, new.size).into();
                 Some(Write { ino, place: WritePosition::Replace(0), data, clear_set_id: false })

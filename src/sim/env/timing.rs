@@ -18,6 +18,7 @@ pub(crate) struct Timing {
 
 impl Timing {
     /// The defaults of the settings.
+    #[cfg(feature = "testing")]
     pub const DEFAULT: Timing = Timing {
         heartbeat: 100 * MILLISECOND,
         election_timeout: 500 * MILLISECOND,

@@ -14,7 +14,7 @@ use super::check::linearizability::Operation;
 use super::{MICROSECOND, MILLISECOND, layout};
 use crate::replica::{Answer, Batch, Failure};
 use crate::tree::{
-    Change, Command, Ino, Level, NewNode, RenameMode, Reply, SessionId, WRITERS_LEVEL, Write,
+    BASE_LEVEL, Change, Command, Ino, Level, NewNode, RenameMode, Reply, SessionId, Write,
     WritePosition, Zxid,
 };
 use context::{Action, ClientContext, Request};
@@ -311,11 +311,11 @@ impl Workload {
         }
 
         match context.rng.below(21) {
-            0..=2 if context.tree.level() >= WRITERS_LEVEL => {
+            0..=2 => {
                 let ino = layout::find(context.tree, &layout::register(register))?;
                 self.begin_draft(client, register, ino, name, context);
             }
-            0..=5 => {
+            3..=5 => {
                 let ino = layout::find(context.tree, &layout::register(register))?;
                 let command = write(ino, WritePosition::Replace(0), &name);
                 let operation = ClientOp::WriteRegister { register, value: name };
@@ -342,7 +342,7 @@ impl Workload {
                 self.submit(client, ClientOp::Other, command, context);
             }
             14 => {
-                let level = 1 + context.rng.below(5) as Level;
+                let level = BASE_LEVEL + context.rng.below(5) as Level;
                 self.submit(client, ClientOp::Probe { level }, Command::Probe { level }, context);
             }
             15 | 16 => {

@@ -54,7 +54,8 @@ impl World {
         let moment = self.hosts[host].read_clock(self.now);
         let running = self.hosts[host].running.as_mut().expect("the replica runs");
         running.ticker.is_busy = true;
-        running.replica.request_read_lease(moment, client, id)
+        running.replica.step(moment, Input::ReadLease { client, id });
+        running.replica.grants_read_lease(client)
     }
 
     /// Ticks a replica if that is due, and executes its effects until it has no more.
@@ -65,7 +66,7 @@ impl World {
         loop {
             self.count_answers(host);
             let Some(running) = &mut self.hosts[host].running else { return };
-            let Some(effects) = running.replica.ready(moment, &()) else { break };
+            let Some(effects) = running.replica.ready(moment) else { break };
             running.ticker.is_busy |= effects.persist.is_some() || !effects.committed.is_empty();
             self.execute(host, effects);
         }
@@ -96,13 +97,10 @@ impl World {
             self.checker.committed(self.now, host, &effects.committed);
             self.observers.record(&effects.committed);
             let Some(running) = &mut self.hosts[host].running else { return };
-            let batch = running.replica.apply_with(
-                &mut running.tree,
-                effects.committed,
-                &|tree, proposal| {
+            let batch =
+                running.replica.apply(&mut running.tree, effects.committed, &|tree, proposal| {
                     self.zookeeper.before_apply(host, tree, proposal);
-                },
-            );
+                });
             self.session_events(host);
             self.applied(host, batch);
         }

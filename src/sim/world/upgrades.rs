@@ -4,22 +4,22 @@
 use super::{Event, World};
 use crate::sim::host::program;
 use crate::sim::{MILLISECOND, SECOND};
-use crate::tree::{FIRST_LEVEL, Level, Tree};
+use crate::tree::{BASE_LEVEL, Level, Tree};
 
-/// The highest feature level in the simulation.
-const LEVEL_MAX: Level = 6;
+/// The highest feature level in the simulation. Those above the real ones have only probes.
+const LEVEL_MAX: Level = BASE_LEVEL + 5;
 
 impl World {
     /// Picks the version that a host runs at its next start.
     pub fn choose_program(&mut self, host: usize) {
-        let installed = self.hosts[host].upgrade.take().unwrap_or(FIRST_LEVEL);
+        let installed = self.hosts[host].upgrade.take().unwrap_or(BASE_LEVEL);
         let level = self.hosts[host].program.level.max(installed);
         let boot = self.hosts[host].boot;
         let level = match self.rng.below(8) {
             chosen if boot == 0 => level + 1 + (chosen % 2) as Level,
             0 | 1 => level + 1,
             2 if self.settings.faults && !self.faults_ended => {
-                level.saturating_sub(2).max(FIRST_LEVEL)
+                level.saturating_sub(2).max(BASE_LEVEL)
             }
             _ => level,
         };
@@ -55,7 +55,7 @@ impl World {
     /// Returns the highest feature level on any running host. A joining host must support it.
     pub fn newest_level(&self) -> Level {
         let trees = self.hosts.iter().filter_map(|host| Some(&host.running.as_ref()?.tree));
-        trees.map(Tree::level).max().unwrap_or(FIRST_LEVEL)
+        trees.map(Tree::level).fold(BASE_LEVEL, Level::max)
     }
 
     /// Upgrades and restarts a host that failed because its version is too old. Returns `false` if
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
     use crate::sim::Settings;
 
-    /// F12: few runs reach the level of drafts by their upgrades.
+    /// F12: the clients publish drafts, on an observer too.
     #[test]
     fn drafts_are_linearizable_under_faults() {
         let settings = Settings { observers: 1, ..Settings::default() };
@@ -111,8 +111,6 @@ mod tests {
 
         let published = crate::seeds::each(1..=seeds, |seed| {
             let mut world = World::new(seed, &settings);
-            world.hosts.iter_mut().for_each(|host| host.program = program(LEVEL_MAX));
-
             let report = super::super::play(&mut world, seed, &settings).0;
             assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
             world.workload.drafts

@@ -3,14 +3,12 @@
 
 use super::plan::Fault;
 use super::{Event, RECOVERY, World};
-use crate::replica::{Answer, ClientId};
+use crate::replica::{Answer, ClientId, Input};
 use crate::sim::env::connection::{Delay, HOLD_MAX};
-use crate::sim::host::program;
 use crate::sim::rng::Rng;
 use crate::sim::workload::context::Request;
 use crate::sim::workload::zookeeper::{Findings, ZooKeeperClient};
 use crate::sim::{MILLISECOND, SECOND, ZooKeeperCounts};
-use crate::tree::znodes::ATTENDANCE_LEVEL;
 use crate::tree::{Proposal, SessionId, Tree, Zxid};
 use crate::zookeeper::auth::Authenticator;
 use crate::zookeeper::gateway::{Call, ConnectionId, Context, Effect, Gateway, TICK};
@@ -121,7 +119,6 @@ impl ZooKeeper {
 
 impl World {
     pub fn start_zookeeper(&mut self) {
-        self.hosts.iter_mut().for_each(|host| host.program = program(ATTENDANCE_LEVEL));
         self.zookeeper.settings_differ = self.rng.chance(300);
         for number in 0..CLIENTS {
             let client = ZooKeeperClient::new(number, self.rng.one_of([2, 2, 4]) * SECOND);
@@ -154,8 +151,9 @@ impl World {
     }
 
     fn step_server(&mut self, host: usize) {
-        let (boot, clock) =
-            (self.hosts[host].boot, self.hosts[host].read_clock(self.now).monotonic);
+        let boot = self.hosts[host].boot;
+        let moment = self.hosts[host].read_clock(self.now);
+        let clock = moment.monotonic;
         let Some(running) = &mut self.hosts[host].running else { return };
         self.zookeeper.servers.retain(|at, server| *at != host || server.boot == boot);
         let server = self.zookeeper.servers.entry(host).or_insert_with(|| Server {
@@ -197,7 +195,7 @@ impl World {
                 }
                 Effect::Barrier(call) => Some((Request::Barrier, Some(call))),
                 Effect::Pulse(call) => {
-                    running.replica.hasten_keep_alive(ClientId::OWN);
+                    running.replica.step(moment, Input::HastenKeepAlive { client: ClientId::OWN });
                     Some((Request::Barrier, Some(call)))
                 }
                 _ => None,

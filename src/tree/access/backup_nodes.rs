@@ -13,7 +13,7 @@ use super::{OBSERVER_PREFIX, ObserverId, exempt_from_file_rules, observer_certif
 use crate::tree::level::NODE_ACCESS_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Create, Ino, Kind, NewNode, Op, Refusal, SessionId, SetAttributes, TREE_NODE, Tree,
+    Command, Create, Ino, Kind, NewNode, Refusal, SessionId, SetAttributes, TREE_NODE, Tree,
 };
 
 /// The xattr that names the hosts with the rights of a node's own host, or `*` for all hosts. On
@@ -200,80 +200,81 @@ impl Tree {
         self.place(node).is_some_and(|(_, name)| is_tree_node_name(name))
     }
 
-    /// Returns whether these rules let the observer, which owns `session`, run `op`.
-    fn admits(&self, observer: ObserverId<'_>, session: SessionId, op: &Op<'_>) -> bool {
+    /// Returns whether these rules let the observer, which owns `session`, run `command`.
+    fn admits(&self, observer: ObserverId<'_>, session: SessionId, command: &Command) -> bool {
         let is_own_ticket = |ino| self.ticket(ino).is_some_and(|it| it.session == session);
         let inode = |ino| self.backups_admit(observer, ino) || is_own_ticket(ino);
         let entry = |parent, name: &[u8]| self.admits_entry(observer, parent, name);
         let is_trusted = || self.trusts(Ino::BACKUP_NODE, observer);
 
-        if let Op::BreakLock { ino } = *op {
+        if let Command::BreakLock { ino } = *command {
             return inode(ino);
         }
-        match *op {
-            Op::Create(create) => self.admits_creation(observer, create),
-            Op::Link { ino, parent, name } => {
+        match *command {
+            Command::Create(ref create) => self.admits_creation(observer, create),
+            Command::Link { ino, parent, ref name } => {
                 inode(ino) && entry(parent, name) && (parent != Ino::BACKUP_NODE || is_trusted())
             }
-            Op::Unlink { parent, name } | Op::RemoveDirectory { parent, name } => {
+            Command::Unlink { parent, ref name }
+            | Command::RemoveDirectory { parent, ref name } => {
                 entry(parent, name) || self.lookup(parent, name).is_ok_and(is_own_ticket)
             }
-            Op::Rename { from, name, to, new_name, .. } => {
+            Command::Rename { from, ref name, to, ref new_name, .. } => {
                 // What moves into `/backup/node` has no `host`.
                 let is_inside = (from == Ino::BACKUP_NODE) == (to == Ino::BACKUP_NODE);
                 entry(from, name) && entry(to, new_name) && (is_inside || is_trusted())
             }
-            Op::Write(write) => inode(write.ino),
-            Op::Store(stored) => inode(stored.ino),
-            Op::Allocate { ino, .. } | Op::DropSetId { ino, .. } => inode(ino),
-            Op::SetAttributes { ino, set } => {
+            Command::Write(ref write) => inode(write.ino),
+            Command::Store(ref stored) => inode(stored.ino),
+            Command::Allocate { ino, .. } | Command::DropSetId { ino, .. } => inode(ino),
+            Command::SetAttributes { ino, ref set } => {
                 inode(ino) || self.is_harmless(ino, set) || self.is_stream_of(observer, ino)
             }
             // A fence on the root stops the daemons' writes, and squashing those of observers.
-            Op::SetXattr { ino: Ino::ROOT, name, .. }
-            | Op::RemoveXattr { ino: Ino::ROOT, name } => {
+            Command::SetXattr { ino: Ino::ROOT, ref name, .. }
+            | Command::RemoveXattr { ino: Ino::ROOT, ref name } => {
                 ![FENCE_XATTR, SQUASH_XATTR].contains(&&**name) || is_trusted()
             }
-            Op::SetXattr { ino, name, .. } | Op::RemoveXattr { ino, name } => {
+            Command::SetXattr { ino, ref name, .. } | Command::RemoveXattr { ino, ref name } => {
                 let is_copied =
                     !name.starts_with(b"user.keepfs") && self.is_stream_of(observer, ino);
                 is_copied || inode(ino) && (**name != *TRUST_XATTR.as_bytes() || is_trusted())
             }
             // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_)
-            | Op::ConditionalBreak(_) => true,
-            Op::JoinQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::Lock(_)
-            | Op::Znodes(_)
-            | Op::Erase(_)
+            Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_)
+            | Command::ConditionalBreak(_) => true,
+            Command::JoinQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::Lock(_)
+            | Command::Znodes(_)
+            | Command::Erase(_)
             | exempt_from_file_rules!() => true,
         }
     }
 }
 
 impl Txn<'_> {
-    /// Checks that `op` cannot harm the backups of other hosts.
+    /// Checks that `command` cannot harm the backups of other hosts.
     ///
     /// # Errors
     /// `Squashed` if the proposer is an observer that may not run it. `NoLocks` if its ticket would
     /// take a place in `/backup/lock` that is kept for runs.
-    pub fn check_backup_nodes(&self, op: &Op<'_>) -> Result<(), Refusal> {
+    pub fn check_backup_nodes(&self, command: &Command) -> Result<(), Refusal> {
         let tree = &*self.tree;
         if tree.level < NODE_ACCESS_LEVEL {
             return Ok(());
         }
 
         let queues = matches!(
-            op,
-            Op::Create(Create { parent: Ino::BACKUP_LOCK, .. })
-                | Op::JoinQueue { directory: Ino::BACKUP_LOCK, .. }
+            command,
+            Command::Create(Create { parent: Ino::BACKUP_LOCK, .. })
+                | Command::JoinQueue { directory: Ino::BACKUP_LOCK, .. }
         );
         if queues
             && tree.client_of(self.session).is_some_and(|(_, client)| **client != *RUNS_CLIENT)
@@ -283,7 +284,9 @@ impl Txn<'_> {
         }
 
         match tree.observer_of(self.session) {
-            Some(observer) if !tree.admits(observer, self.session, op) => Err(Refusal::Squashed),
+            Some(observer) if !tree.admits(observer, self.session, command) => {
+                Err(Refusal::Squashed)
+            }
             _ => Ok(()),
         }
     }

@@ -9,7 +9,7 @@
 use super::exempt_from_file_rules;
 use crate::limits::{DEPTH_MAX, XATTR_VALUE_BYTES_MAX};
 use crate::tree::txn::Txn;
-use crate::tree::{FIRST_LEVEL, Ino, OBSERVER_PREFIX, Op, Refusal, Reply, SessionId, Tree};
+use crate::tree::{Command, FIRST_LEVEL, Ino, OBSERVER_PREFIX, Refusal, Reply, SessionId, Tree};
 use std::collections::BTreeSet;
 
 /// The xattr that names the lock guarding a file or directory.
@@ -19,53 +19,53 @@ pub const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
 pub(crate) const FENCE_COUNT_XATTR: &[u8] = b"system.keepfs.fences";
 
 impl Txn<'_> {
-    /// Checks that the proposing session holds the lock of every fence that `op` touches. Lock
+    /// Checks that the proposing session holds the lock of every fence that `command` touches. Lock
     /// operations are exempt; otherwise a lock inside a fenced subtree could never be acquired.
     ///
     /// # Errors
     /// `Fenced`.
-    pub fn check_fences(&self, op: &Op<'_>) -> Result<(), Refusal> {
+    pub fn check_fences(&self, command: &Command) -> Result<(), Refusal> {
         if self.tree.fenced.is_empty() {
             return Ok(());
         }
         let lookup = |parent: Ino, name: &[u8]| self.tree.lookup(parent, name).ok();
-        let changed = match op {
-            Op::Create(create) => vec![Some(create.parent)],
-            Op::Link { ino, parent, .. } => vec![Some(*ino), Some(*parent)],
-            Op::Unlink { parent, name } | Op::RemoveDirectory { parent, name } => {
+        let changed = match command {
+            Command::Create(create) => vec![Some(create.parent)],
+            Command::Link { ino, parent, .. } => vec![Some(*ino), Some(*parent)],
+            Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 vec![Some(*parent), lookup(*parent, name)]
             }
-            Op::Rename { from, name, to, new_name, .. } => {
+            Command::Rename { from, name, to, new_name, .. } => {
                 vec![Some(*from), lookup(*from, name), Some(*to), lookup(*to, new_name)]
             }
-            Op::Write(write) => vec![Some(write.ino)],
-            Op::Store(stored) => vec![Some(stored.ino)],
+            Command::Write(write) => vec![Some(write.ino)],
+            Command::Store(stored) => vec![Some(stored.ino)],
             // A fence does not protect its own xattr, so it can be removed without the lock.
-            Op::SetXattr { ino, name, .. } | Op::RemoveXattr { ino, name }
+            Command::SetXattr { ino, name, .. } | Command::RemoveXattr { ino, name }
                 if name[..] == *FENCE_XATTR =>
             {
                 self.tree.parents(*ino).map(Some).collect()
             }
-            Op::SetAttributes { ino, .. }
-            | Op::DropSetId { ino, .. }
-            | Op::Allocate { ino, .. }
-            | Op::SetXattr { ino, .. }
-            | Op::RemoveXattr { ino, .. } => vec![Some(*ino)],
+            Command::SetAttributes { ino, .. }
+            | Command::DropSetId { ino, .. }
+            | Command::Allocate { ino, .. }
+            | Command::SetXattr { ino, .. }
+            | Command::RemoveXattr { ino, .. } => vec![Some(*ino)],
             // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_) => return Ok(()),
+            Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_) => return Ok(()),
             // It checks each znode after resolving its path.
-            Op::Znodes(_) => return Ok(()),
-            Op::Lock(_)
-            | Op::JoinQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::ConditionalBreak(_)
-            | Op::Erase(_)
+            Command::Znodes(_) => return Ok(()),
+            Command::Lock(_)
+            | Command::JoinQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::ConditionalBreak(_)
+            | Command::Erase(_)
             | exempt_from_file_rules!() => return Ok(()),
         };
         match changed.into_iter().flatten().all(|ino| self.tree.passes_fences(ino, self.session)) {

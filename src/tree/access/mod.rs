@@ -31,37 +31,37 @@ pub(super) fn observer_certificate(client: &[u8]) -> Option<u64> {
 /// its own resources, or are reserved for replicas.
 macro_rules! exempt_from_file_rules {
     () => {
-        Op::OpenSession { .. }
-            | Op::MoveSession { .. }
-            | Op::CloseSession
-            | Op::ExpireSessions { .. }
-            | Op::LetGo { .. }
-            | Op::Unlock { .. }
-            | Op::CancelWait { .. }
-            | Op::LeaveQueue { .. }
-            | Op::EndEntry { .. }
-            | Op::EndEphemeral { .. }
-            | Op::BreakLock { .. }
-            | Op::RecordSnapshot { .. }
-            | Op::AmendSnapshot { .. }
-            | Op::ForgetSnapshot { .. }
-            | Op::KeepSealed { .. }
-            | Op::Found { .. }
-            | Op::SetMembers { .. }
-            | Op::Work
-            | Op::IssueToken { .. }
-            | Op::IssueScopedToken(_)
-            | Op::IssueReadToken(_)
-            | Op::Orphans(_)
-            | Op::Watermark(_)
-            | Op::RedeemToken { .. }
-            | Op::RevokeToken { .. }
-            | Op::DeclareProgram { .. }
-            | Op::RaiseLevel { .. }
-            | Op::Probe { .. }
-            | Op::Follow(_)
-            | Op::SetLimits { .. }
-            | Op::SkipZxids(_)
+        Command::OpenSession { .. }
+            | Command::MoveSession { .. }
+            | Command::CloseSession
+            | Command::ExpireSessions { .. }
+            | Command::LetGo { .. }
+            | Command::Unlock { .. }
+            | Command::CancelWait { .. }
+            | Command::LeaveQueue { .. }
+            | Command::EndEntry { .. }
+            | Command::EndEphemeral { .. }
+            | Command::BreakLock { .. }
+            | Command::RecordSnapshot { .. }
+            | Command::AmendSnapshot { .. }
+            | Command::ForgetSnapshot { .. }
+            | Command::KeepSealed { .. }
+            | Command::Found { .. }
+            | Command::SetMembers { .. }
+            | Command::Work
+            | Command::IssueToken { .. }
+            | Command::IssueScopedToken(_)
+            | Command::IssueReadToken(_)
+            | Command::Orphans(_)
+            | Command::Watermark(_)
+            | Command::RedeemToken { .. }
+            | Command::RevokeToken { .. }
+            | Command::DeclareProgram { .. }
+            | Command::RaiseLevel { .. }
+            | Command::Probe { .. }
+            | Command::Follow(_)
+            | Command::SetLimits { .. }
+            | Command::SkipZxids(_)
     };
 }
 pub(super) use exempt_from_file_rules;

@@ -10,7 +10,7 @@ use super::ObserverId;
 use crate::tree::inode::Body;
 use crate::tree::inode::content::Content;
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Level, Op, Refusal, SessionId, Tree, Write};
+use crate::tree::{Command, Ino, Level, Refusal, SessionId, Tree, Write};
 
 /// The feature level from which observers run backups.
 pub(crate) const OBSERVER_BACKUPS_LEVEL: Level = 3;
@@ -93,17 +93,17 @@ impl Tree {
             && (is_unmarked || self.unreviewed(node).is_some_and(|mark| mark.author == name))
     }
 
-    /// Returns the node whose strategy `op` edits, if the observer's `session` may edit it.
-    pub(super) fn own_node(&self, session: SessionId, op: &Op<'_>) -> Option<Ino> {
-        let node = match op {
-            Op::Create(create) => create.parent,
-            Op::Unlink { parent, .. } => *parent,
-            Op::Rename { to, new_name, .. } if new_name[..] == *STRATEGY => *to,
-            Op::Rename { from, .. } => *from,
-            Op::Write(Write { ino, .. })
-            | Op::SetAttributes { ino, .. }
-            | Op::Allocate { ino, .. }
-            | Op::DropSetId { ino, .. } => self.parents(*ino).next()?,
+    /// Returns the node whose strategy `command` edits, if the observer's `session` may edit it.
+    pub(super) fn own_node(&self, session: SessionId, command: &Command) -> Option<Ino> {
+        let node = match command {
+            Command::Create(create) => create.parent,
+            Command::Unlink { parent, .. } => *parent,
+            Command::Rename { to, new_name, .. } if new_name[..] == *STRATEGY => *to,
+            Command::Rename { from, .. } => *from,
+            Command::Write(Write { ino, .. })
+            | Command::SetAttributes { ino, .. }
+            | Command::Allocate { ino, .. }
+            | Command::DropSetId { ino, .. } => self.parents(*ino).next()?,
             _ => return None,
         };
         let ObserverId { name, key } = self.observer_of(session)?;

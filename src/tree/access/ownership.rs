@@ -5,7 +5,7 @@
 //! command therefore carries the caller's user ids, and the tree repeats the check.
 
 use crate::tree::txn::Txn;
-use crate::tree::{Command, Op, OwnerCommand, Refusal, Reply};
+use crate::tree::{Command, OwnerCommand, Refusal, Reply};
 use std::ops::Range;
 
 impl Command {
@@ -42,19 +42,6 @@ impl From<OwnerCommand> for Command {
     }
 }
 
-impl OwnerCommand {
-    fn op(&self) -> Op<'_> {
-        match *self {
-            Self::Unlink { parent, ref name } => Op::Unlink { parent, name },
-            Self::RemoveDirectory { parent, ref name } => Op::RemoveDirectory { parent, name },
-            Self::Rename { from, ref name, to, ref new_name, how } => {
-                Op::Rename { from, name, to, new_name, how }
-            }
-            Self::SetAttributes { ino, ref set } => Op::SetAttributes { ino, set },
-        }
-    }
-}
-
 impl Txn<'_> {
     /// Runs a command if one of `users` has the ownership that it requires.
     ///
@@ -82,6 +69,6 @@ impl Txn<'_> {
             }
             OwnerCommand::SetAttributes { ino, .. } => owns(*ino),
         };
-        if is_allowed { self.execute(&deed.op()) } else { Err(Refusal::NotPermitted) }
+        if is_allowed { self.execute(&deed.clone().into()) } else { Err(Refusal::NotPermitted) }
     }
 }

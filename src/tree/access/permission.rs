@@ -1,6 +1,6 @@
 //! Who may propose each command.
 
-use crate::tree::Op;
+use crate::tree::Command;
 
 /// The proposers that a command is open to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,66 +16,66 @@ pub(crate) enum Permission {
     Sessionless,
 }
 
-impl Op<'_> {
+impl Command {
     /// Returns who may propose this command.
-    pub fn permission(&self) -> Permission {
+    pub(crate) fn permission(&self) -> Permission {
         match self {
-            Op::CloseSession
-            | Op::Create(_)
-            | Op::Link { .. }
-            | Op::Unlink { .. }
-            | Op::RemoveDirectory { .. }
-            | Op::Rename { .. }
-            | Op::Write(_)
-            | Op::SetAttributes { .. }
-            | Op::Allocate { .. }
-            | Op::Store(_)
-            | Op::SetXattr { .. }
-            | Op::RemoveXattr { .. }
-            | Op::LetGo { .. }
-            | Op::Orphans(_)
-            | Op::Lock(_)
-            | Op::Unlock { .. }
-            | Op::CancelWait { .. }
-            | Op::LeaveQueue { .. }
-            | Op::JoinQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::EndEntry { .. }
-            | Op::EndEphemeral { .. }
-            | Op::AsOwner { .. }
-            | Op::DropSetId { .. }
-            | Op::Probe { .. }
-            | Op::Znodes(_)
-            | Op::Graft(_)
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::ConditionalBreak(_) => Permission::AnySession,
-            Op::RecordSnapshot { .. }
-            | Op::AmendSnapshot { .. }
-            | Op::ForgetSnapshot { .. }
-            | Op::KeepSealed { .. }
-            | Op::Follow(_)
-            | Op::SetLimits { .. }
-            | Op::SkipZxids(_)
-            | Op::BreakLock { .. }
-            | Op::IssueToken { .. }
-            | Op::IssueScopedToken(_)
-            | Op::IssueReadToken(_)
-            | Op::RedeemToken { .. }
-            | Op::RevokeToken { .. } => Permission::ReplicaSession,
-            Op::Erase(_) => Permission::ReplicaSessionWhenApplied,
-            Op::OpenSession { .. }
-            | Op::MoveSession { .. }
-            | Op::ExpireSessions { .. }
-            | Op::Found { .. }
-            | Op::SetMembers { .. }
-            | Op::Work
-            | Op::Watermark(_)
-            | Op::DeclareProgram { .. }
-            | Op::RaiseLevel { .. } => Permission::Sessionless,
+            Command::CloseSession
+            | Command::Create(_)
+            | Command::Link { .. }
+            | Command::Unlink { .. }
+            | Command::RemoveDirectory { .. }
+            | Command::Rename { .. }
+            | Command::Write(_)
+            | Command::SetAttributes { .. }
+            | Command::Allocate { .. }
+            | Command::Store(_)
+            | Command::SetXattr { .. }
+            | Command::RemoveXattr { .. }
+            | Command::LetGo { .. }
+            | Command::Orphans(_)
+            | Command::Lock(_)
+            | Command::Unlock { .. }
+            | Command::CancelWait { .. }
+            | Command::LeaveQueue { .. }
+            | Command::JoinQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::EndEntry { .. }
+            | Command::EndEphemeral { .. }
+            | Command::AsOwner { .. }
+            | Command::DropSetId { .. }
+            | Command::Probe { .. }
+            | Command::Znodes(_)
+            | Command::Graft(_)
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::ConditionalBreak(_) => Permission::AnySession,
+            Command::RecordSnapshot { .. }
+            | Command::AmendSnapshot { .. }
+            | Command::ForgetSnapshot { .. }
+            | Command::KeepSealed { .. }
+            | Command::Follow(_)
+            | Command::SetLimits { .. }
+            | Command::SkipZxids(_)
+            | Command::BreakLock { .. }
+            | Command::IssueToken { .. }
+            | Command::IssueScopedToken(_)
+            | Command::IssueReadToken(_)
+            | Command::RedeemToken { .. }
+            | Command::RevokeToken { .. } => Permission::ReplicaSession,
+            Command::Erase(_) => Permission::ReplicaSessionWhenApplied,
+            Command::OpenSession { .. }
+            | Command::MoveSession { .. }
+            | Command::ExpireSessions { .. }
+            | Command::Found { .. }
+            | Command::SetMembers { .. }
+            | Command::Work
+            | Command::Watermark(_)
+            | Command::DeclareProgram { .. }
+            | Command::RaiseLevel { .. } => Permission::Sessionless,
         }
     }
 }

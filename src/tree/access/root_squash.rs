@@ -14,8 +14,7 @@ use super::{OBSERVER_PREFIX, exempt_from_file_rules};
 use crate::tree::inode::set_id::SET_GID;
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Attributes, Command, Create, Ino, Kind, Op, Refusal, Reply, SetAttributes, TimeOrStamp, Tree,
-    Write,
+    Attributes, Command, Create, Ino, Kind, Refusal, Reply, SetAttributes, TimeOrStamp, Tree, Write,
 };
 
 /// The user and group id to which root is mapped.
@@ -72,30 +71,30 @@ impl Txn<'_> {
         Ok(Reply::Done)
     }
 
-    /// Returns `Squashed` if the proposing session is an observer's and may not run `op`.
+    /// Returns `Squashed` if the proposing session is an observer's and may not run `command`.
     /// Otherwise returns the backup node whose strategy an observer edits, if any.
-    pub fn check_observer(&self, op: &Op<'_>) -> Result<Option<Ino>, Refusal> {
+    pub fn check_observer(&self, command: &Command) -> Result<Option<Ino>, Refusal> {
         let client = self.tree.client_of(self.session);
         if client.is_none_or(|(_, name)| !name.starts_with(OBSERVER_PREFIX)) {
             return Ok(None);
         }
 
-        if op.permission() == Permission::ReplicaSessionWhenApplied {
+        if command.permission() == Permission::ReplicaSessionWhenApplied {
             return Err(Refusal::Squashed);
         }
-        self.check_scope(op)?;
+        self.check_scope(command)?;
         // Under a token's own setting, each znode of a request is checked instead of the command.
-        let is_squashed_by_token = !matches!(op, Op::Znodes(_))
+        let is_squashed_by_token = !matches!(command, Command::Znodes(_))
             && self.tree.session_scope(self.session).is_some_and(|scope| scope.root_squash);
         if self.tree.squashes_root() || is_squashed_by_token {
-            self.tree.check_permission(Principal::AnyUser, op)?;
+            self.tree.check_permission(Principal::AnyUser, command)?;
         }
 
-        if !self.tree.changes_strategy(op, None) {
+        if !self.tree.changes_strategy(command, None) {
             return Ok(None);
         }
-        let own_node = self.tree.own_node(self.session, op);
-        match self.tree.changes_strategy(op, own_node) {
+        let own_node = self.tree.own_node(self.session, command);
+        match self.tree.changes_strategy(command, own_node) {
             true => Err(Refusal::Squashed),
             false => Ok(own_node),
         }
@@ -121,7 +120,7 @@ impl Tree {
             Command::SetAttributes { set, .. } => set.clear_set_id |= set.size.is_some(),
             _ => {}
         }
-        self.check_permission(Principal::Nobody, &command.op())
+        self.check_permission(Principal::Nobody, command)
     }
 
     /// Returns whether the user `nobody` may open the file with this access.
@@ -140,7 +139,7 @@ impl Tree {
 
     /// Returns whether a command changes a backup strategy, or the host that runs one. The
     /// strategy of the node `except` does not count.
-    fn changes_strategy(&self, op: &Op<'_>, except: Option<Ino>) -> bool {
+    fn changes_strategy(&self, command: &Command, except: Option<Ino>) -> bool {
         let is_policy_path = |parent: Ino, name: &[u8]| {
             parent == Ino::BACKUP_STRATEGY
                 || NODE_POLICY_FILES.contains(&name)
@@ -157,35 +156,41 @@ impl Tree {
                     || NODE_POLICY_FILES.iter().any(|name| is_linked_as(candidate, name))
             })
         };
-        match op {
-            Op::Create(create) => is_policy_path(create.parent, &create.name),
-            Op::JoinQueue { directory, name, create, .. } => {
+        match command {
+            Command::Create(create) => is_policy_path(create.parent, &create.name),
+            Command::JoinQueue { directory, name, create, .. } => {
                 is_policy_path(*directory, name) || is_policy_path(create.parent, &create.name)
             }
-            Op::Link { ino, parent, name } => is_policy_inode(ino) || is_policy_path(*parent, name),
-            Op::Unlink { parent, name } => is_policy_path(*parent, name),
-            Op::Rename { from, name, to, new_name, .. } => {
+            Command::Link { ino, parent, name } => {
+                is_policy_inode(ino) || is_policy_path(*parent, name)
+            }
+            Command::Unlink { parent, name } => is_policy_path(*parent, name),
+            Command::Rename { from, name, to, new_name, .. } => {
                 is_policy_path(*from, name) || is_policy_path(*to, new_name)
             }
-            Op::Write(Write { ino, .. }) | Op::DropSetId { ino, .. } => is_policy_inode(ino),
-            Op::Store(stored) => is_policy_inode(&stored.ino),
-            Op::Allocate { ino, .. } | Op::SetAttributes { ino, .. } => is_policy_inode(ino),
+            Command::Write(Write { ino, .. }) | Command::DropSetId { ino, .. } => {
+                is_policy_inode(ino)
+            }
+            Command::Store(stored) => is_policy_inode(&stored.ino),
+            Command::Allocate { ino, .. } | Command::SetAttributes { ino, .. } => {
+                is_policy_inode(ino)
+            }
             // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_) => false,
-            Op::RemoveDirectory { .. }
-            | Op::SetXattr { .. }
-            | Op::RemoveXattr { .. }
-            | Op::Lock(_)
-            | Op::DropTicket { .. }
-            | Op::Znodes(_)
-            | Op::Erase(_)
-            | Op::ConditionalBreak(_)
+            Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_) => false,
+            Command::RemoveDirectory { .. }
+            | Command::SetXattr { .. }
+            | Command::RemoveXattr { .. }
+            | Command::Lock(_)
+            | Command::DropTicket { .. }
+            | Command::Znodes(_)
+            | Command::Erase(_)
+            | Command::ConditionalBreak(_)
             | exempt_from_file_rules!() => false,
         }
     }
@@ -223,8 +228,8 @@ impl Tree {
             && (!sets_group_id || current.is_none_or(|stat| principal.has_id(stat.gid)))
     }
 
-    /// Returns `Squashed` unless POSIX permissions allow the principal to run `op`.
-    fn check_permission(&self, principal: Principal, op: &Op<'_>) -> Result<(), Refusal> {
+    /// Returns `Squashed` unless POSIX permissions allow the principal to run `command`.
+    fn check_permission(&self, principal: Principal, command: &Command) -> Result<(), Refusal> {
         let can_write = |ino: &Ino| self.can_access(principal, *ino, WRITE);
         let owns = |ino: &Ino| self.attributes(*ino).is_none_or(|stat| principal.has_id(stat.uid));
         let is_sticky =
@@ -240,42 +245,48 @@ impl Tree {
                 || principal.has_id(request.gid) && is_in_group(&request.parent);
             principal.has_id(request.uid) && can_write(&request.parent) && set_gid_is_allowed
         };
-        let is_allowed = match op {
-            Op::Create(create) => can_create(create),
-            Op::JoinQueue { directory, create, .. } => can_write(directory) && can_create(create),
-            Op::DropTicket { directory, ticket } => {
+        let is_allowed = match command {
+            Command::Create(create) => can_create(create),
+            Command::JoinQueue { directory, create, .. } => {
+                can_write(directory) && can_create(create)
+            }
+            Command::DropTicket { directory, ticket } => {
                 owns(ticket) || can_write(directory) && !is_sticky(directory)
             }
-            Op::Lock(lock) => can_write(&lock.ino) || self.can_access(principal, lock.ino, READ),
-            Op::Link { ino, parent, .. } => can_write(ino) && can_write(parent),
-            Op::Unlink { parent, name } | Op::RemoveDirectory { parent, name } => {
+            Command::Lock(lock) => {
+                can_write(&lock.ino) || self.can_access(principal, lock.ino, READ)
+            }
+            Command::Link { ino, parent, .. } => can_write(ino) && can_write(parent),
+            Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 can_remove(parent, name)
             }
-            Op::Rename { from, name, to, new_name, .. } => {
+            Command::Rename { from, name, to, new_name, .. } => {
                 let moved =
                     self.lookup(*from, name).ok().filter(|source| self.parent(*source).is_some());
                 can_remove(from, name)
                     && can_remove(to, new_name)
                     && (from == to || moved.iter().all(can_write))
             }
-            Op::Write(write) => can_write(&write.ino),
-            Op::Store(stored) => can_write(&stored.ino),
-            Op::Allocate { ino, .. } | Op::DropSetId { ino, .. } => can_write(ino),
-            Op::SetAttributes { ino, set } => self.can_set_attributes(principal, *ino, set),
-            Op::SetXattr { ino, name, .. } | Op::RemoveXattr { ino, name } => {
+            Command::Write(write) => can_write(&write.ino),
+            Command::Store(stored) => can_write(&stored.ino),
+            Command::Allocate { ino, .. } | Command::DropSetId { ino, .. } => can_write(ino),
+            Command::SetAttributes { ino, set } => self.can_set_attributes(principal, *ino, set),
+            Command::SetXattr { ino, name, .. } | Command::RemoveXattr { ino, name } => {
                 name[..] != *SQUASH_XATTR && can_write(ino) && (!is_sticky(ino) || owns(ino))
             }
             // A gateway and a graft vouch for their users' identities, which only root may do.
-            Op::Znodes(_) | Op::Graft(_) | Op::Erase(_) => false,
+            Command::Znodes(_) | Command::Graft(_) | Command::Erase(_) => false,
             // The tree checks the command inside when it runs. `squash` cannot rewrite that.
-            Op::Authored(_) | Op::Attributed(_) | Op::Replace(_) => principal == Principal::AnyUser,
+            Command::Authored(_) | Command::Attributed(_) | Command::Replace(_) => {
+                principal == Principal::AnyUser
+            }
             // Only root breaks locks. A malformed break passes, to replay as `Invalid`.
-            Op::ConditionalBreak(payload) => {
+            Command::ConditionalBreak(payload) => {
                 principal == Principal::AnyUser && payload.decode().is_err()
             }
             // The tree checks what these stand for, and their hosts squash that beforehand.
-            Op::Writer(_) | Op::Publication(_) => true,
-            Op::AsOwner { .. } | exempt_from_file_rules!() => true,
+            Command::Writer(_) | Command::Publication(_) => true,
+            Command::AsOwner { .. } | exempt_from_file_rules!() => true,
         };
         if is_allowed { Ok(()) } else { Err(Refusal::Squashed) }
     }

@@ -15,7 +15,7 @@ use crate::tree::level::TEAMS_LEVEL;
 use crate::tree::meta::scope::is_within;
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Ino, Lock, LockMode, Op, Reach, Refusal, Scope, SessionId, Subtrees, Tree, Write,
+    Command, Ino, Lock, LockMode, Reach, Refusal, Scope, SessionId, Subtrees, Tree, Write,
 };
 
 impl Tree {
@@ -101,9 +101,9 @@ impl Txn<'_> {
         if subtrees.reach(path) == Reach::Inside { Ok(()) } else { Err(Refusal::Squashed) }
     }
 
-    /// Returns whether `op` registers a job, for a host that may take some lock.
-    fn may_register(&self, op: &Op<'_>) -> bool {
-        let Op::Lock(lock) = op else { return false };
+    /// Returns whether `command` registers a job, for a host that may take some lock.
+    fn may_register(&self, command: &Command) -> bool {
+        let Command::Lock(lock) = command else { return false };
         let paths = self.tree.session_scope(self.session).and_then(|scope| scope.write.as_ref());
         let is_registration = matches!(
             lock,
@@ -120,81 +120,80 @@ impl Txn<'_> {
         self.tree.level >= TEAMS_LEVEL && is_registration && paths.is_some_and(|it| !it.is_empty())
     }
 
-    /// Returns whether `op` leaves a partial range, with which the registry holds far fewer jobs.
-    fn splits_registry(&self, op: &Op<'_>) -> bool {
-        let Op::Unlock { ino: REGISTRY, start, end, .. } = *op else { return false };
+    /// Returns whether `command` leaves a partial range. The registry then holds far fewer jobs.
+    fn splits_registry(&self, command: &Command) -> bool {
+        let Command::Unlock { ino: REGISTRY, start, end, .. } = *command else { return false };
         self.tree.level >= TEAMS_LEVEL && (start > 0 || end < LAST_BYTE)
     }
 
-    /// Returns `Squashed` if `op` changes an inode outside the scope of the proposing session.
-    pub fn check_scope(&self, op: &Op<'_>) -> Result<(), Refusal> {
-        if self.tree.session_scope(self.session).is_none() || self.may_register(op) {
+    /// Returns `Squashed` if `command` changes an inode outside the scope of the proposing session.
+    pub fn check_scope(&self, command: &Command) -> Result<(), Refusal> {
+        if self.tree.session_scope(self.session).is_none() || self.may_register(command) {
             return Ok(());
         }
 
-        match *op {
-            Op::Create(create) => self.check_may_write(create.parent),
-            Op::Lock(lock) => self.check_may_write(lock.ino),
-            Op::Link { ino, parent, .. } => {
-                self.check_may_write(ino).and(self.check_may_write(parent))
-            }
-            Op::Rename { from, to, .. } => self.check_may_write(from).and(self.check_may_write(to)),
-            Op::Unlink { parent: ino, .. }
-            | Op::RemoveDirectory { parent: ino, .. }
-            | Op::JoinQueue { directory: ino, .. }
-            | Op::Write(&Write { ino, .. })
-            | Op::SetAttributes { ino, .. }
-            | Op::Allocate { ino, .. }
-            | Op::DropSetId { ino, .. }
-            | Op::SetXattr { ino, .. }
-            | Op::RemoveXattr { ino, .. }
-            | Op::BreakLock { ino } => self.check_may_write(ino),
-            Op::Store(stored) => self.check_may_write(stored.ino),
-            Op::Unlock { ino, .. } if self.splits_registry(op) => self.check_may_write(ino),
+        let check = |ino: Ino| self.check_may_write(ino);
+        match *command {
+            Command::Create(ref create) => check(create.parent),
+            Command::Lock(ref lock) => check(lock.ino),
+            Command::Link { ino, parent, .. } => check(ino).and(check(parent)),
+            Command::Rename { from, to, .. } => check(from).and(check(to)),
+            Command::Unlink { parent: ino, .. }
+            | Command::RemoveDirectory { parent: ino, .. }
+            | Command::JoinQueue { directory: ino, .. }
+            | Command::Write(Write { ino, .. })
+            | Command::SetAttributes { ino, .. }
+            | Command::Allocate { ino, .. }
+            | Command::DropSetId { ino, .. }
+            | Command::SetXattr { ino, .. }
+            | Command::RemoveXattr { ino, .. }
+            | Command::BreakLock { ino } => check(ino),
+            Command::Store(ref stored) => check(stored.ino),
+            Command::Unlock { ino, .. } if self.splits_registry(command) => check(ino),
             // What these run is checked in turn, for znodes in `tree/znodes/scope.rs`.
-            Op::Znodes(_)
-            | Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_)
-            | Op::ConditionalBreak(_) => Ok(()),
+            Command::Znodes(_)
+            | Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_)
+            | Command::ConditionalBreak(_) => Ok(()),
             // These give up what the session has.
-            Op::CloseSession
-            | Op::LetGo { .. }
-            | Op::Orphans(_)
-            | Op::Unlock { .. }
-            | Op::CancelWait { .. }
-            | Op::LeaveQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::EndEntry { .. }
-            | Op::EndEphemeral { .. }
-            | Op::Probe { .. } => Ok(()),
+            Command::CloseSession
+            | Command::LetGo { .. }
+            | Command::Orphans(_)
+            | Command::Unlock { .. }
+            | Command::CancelWait { .. }
+            | Command::LeaveQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::EndEntry { .. }
+            | Command::EndEphemeral { .. }
+            | Command::Probe { .. } => Ok(()),
             // No observer may propose these in a session.
-            Op::OpenSession { .. }
-            | Op::MoveSession { .. }
-            | Op::ExpireSessions { .. }
-            | Op::RecordSnapshot { .. }
-            | Op::AmendSnapshot { .. }
-            | Op::ForgetSnapshot { .. }
-            | Op::KeepSealed { .. }
-            | Op::Found { .. }
-            | Op::SetMembers { .. }
-            | Op::Work
-            | Op::IssueToken { .. }
-            | Op::IssueScopedToken(_)
-            | Op::IssueReadToken(_)
-            | Op::Watermark(_)
-            | Op::RedeemToken { .. }
-            | Op::RevokeToken { .. }
-            | Op::DeclareProgram { .. }
-            | Op::RaiseLevel { .. }
-            | Op::Follow(_)
-            | Op::SetLimits { .. }
-            | Op::SkipZxids(_)
-            | Op::Erase(_) => Err(Refusal::Squashed),
+            Command::OpenSession { .. }
+            | Command::MoveSession { .. }
+            | Command::ExpireSessions { .. }
+            | Command::RecordSnapshot { .. }
+            | Command::AmendSnapshot { .. }
+            | Command::ForgetSnapshot { .. }
+            | Command::KeepSealed { .. }
+            | Command::Found { .. }
+            | Command::SetMembers { .. }
+            | Command::Work
+            | Command::IssueToken { .. }
+            | Command::IssueScopedToken(_)
+            | Command::IssueReadToken(_)
+            | Command::Watermark(_)
+            | Command::RedeemToken { .. }
+            | Command::RevokeToken { .. }
+            | Command::DeclareProgram { .. }
+            | Command::RaiseLevel { .. }
+            | Command::Follow(_)
+            | Command::SetLimits { .. }
+            | Command::SkipZxids(_)
+            | Command::Erase(_) => Err(Refusal::Squashed),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::tree::graft::{Caller, EditBatch, Extra, Planner, RefusedEdit};
 use crate::tree::history::Author;
+use crate::tree::level::SCOPE_LEVEL;
 use crate::tree::meta::scope::{SCOPE_PATHS_MAX, ScopeError};
 use crate::tree::znodes::tests::fixture::{Fixture, PASSWORD, create, create_as, delete, set};
 use crate::tree::znodes::*;
@@ -425,9 +426,8 @@ fn a_scope_needs_its_level_and_valid_paths() {
 fn the_command_and_the_snapshot_records_keep_their_encoding() {
     let terms = TokenTerms { mount: true, name: None, uses: 2, life: 9 };
     let command = ScopedToken { token: TOKEN, terms, scope: scope(Some(&["/app"]), true) };
-    let Command::SetXattr { name, value, .. } = command.to_command() else { panic!("no envelope") };
-    assert_eq!(*name, *b"token");
-    assert_eq!(*value, *b"\x07\x01\x00\x02\x09\x01\x01\x04/app\x01");
+    let bytes = bincode::encode_to_vec(command.to_command(), bincode::config::standard()).unwrap();
+    assert_eq!(bytes, b"\x0d\x00\x05token\x0d\x07\x01\x00\x02\x09\x01\x01\x04/app\x01\x00");
 
     let it = scoped(command.scope);
     let session = u8::try_from(it.client.session.0).unwrap();

@@ -10,8 +10,8 @@ use crate::limits::{WORK_IN_ONE_ENTRY_MAX, XATTR_VALUE_BYTES_MAX};
 use crate::tree::level::ORIGIN_LEVEL;
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Attributes, CONTROL_NAME, Create, Data, FENCE_XATTR, Ino, Name, NewNode, Op, Refusal, Reply,
-    Role, SetAttributes, Time, TimeOrStamp, Write, WritePosition, Xattr, XattrMode,
+    Attributes, CONTROL_NAME, Command, Create, Data, FENCE_XATTR, Ino, Name, NewNode, Refusal,
+    Reply, Role, SetAttributes, Time, TimeOrStamp, Write, WritePosition, Xattr, XattrMode,
 };
 
 impl Txn<'_> {
@@ -55,7 +55,7 @@ impl Txn<'_> {
                 let file = caller.find(self.tree, first)?.ok_or(Refusal::NotFound)?;
                 require(caller.owns(&file))?;
                 let (Attributes { ino: parent, .. }, name) = self.writable_parent(caller, path)?;
-                let link = Op::Link { ino: file.ino, parent, name: &name };
+                let link = Command::Link { ino: file.ino, parent, name: name.clone() };
                 self.as_plain(parent, &name, |txn| txn.execute(&link).map(drop))
             }
             (Operation::Remove, None) => Ok(()),
@@ -69,7 +69,7 @@ impl Txn<'_> {
                 let is_path = |it: &[u8]| it.starts_with(b"/") && it.len() <= XATTR_VALUE_BYTES_MAX;
                 require(may_set_xattrs(caller, &found) && lock.as_deref().is_none_or(is_path))?;
                 self.check_space(found.ino, 0, lock.as_ref().map_or(0, |lock| lock.len() as u64))?;
-                self.execute(&Op::RemoveXattr { ino: found.ino, name: &FENCE_XATTR.into() })?;
+                self.execute(&Command::RemoveXattr { ino: found.ino, name: FENCE_XATTR.into() })?;
                 self.store_fence(found.ino, lock.clone());
                 Ok(())
             }
@@ -93,8 +93,8 @@ impl Txn<'_> {
         require(caller.passes_sticky_bit(&parent, found))?;
 
         let command = match found.is_directory() {
-            true => Op::RemoveDirectory { parent: parent.ino, name: &name },
-            false => Op::Unlink { parent: parent.ino, name: &name },
+            true => Command::RemoveDirectory { parent: parent.ino, name },
+            false => Command::Unlink { parent: parent.ino, name },
         };
         self.execute(&command).map(drop)
     }
@@ -150,7 +150,7 @@ impl Txn<'_> {
             Some(znode) if txn.tree.znodes().of(parent).is_some() => {
                 txn.graft_new_znode(&create, znode)
             }
-            _ => txn.execute(&Op::Create(&create)).map(drop),
+            _ => txn.execute(&Command::Create(create.clone())).map(drop),
         })
     }
 
@@ -176,7 +176,7 @@ impl Txn<'_> {
             (set.mode, set.uid, set.gid) = (Some(mode), Some(uid), Some(gid));
         }
         // Even without a change, this checks the fences for the steps that are not commands.
-        self.execute(&Op::SetAttributes { ino, set: &set })?;
+        self.execute(&Command::SetAttributes { ino, set })?;
         self.put_xattrs(ino, &wanted.xattrs, &current.xattrs)?;
         wanted.znode.iter().try_for_each(|znode| self.graft_znode(ino, znode))?;
         self.raise_counters(ino, put.counters);
@@ -186,15 +186,15 @@ impl Txn<'_> {
     fn put_data(&mut self, ino: Ino, data: &Data, clear_set_id: bool) -> Result<(), Refusal> {
         let resize = |size| SetAttributes { size: Some(size), clear_set_id, ..Default::default() };
         if data.extents.is_empty() {
-            self.execute(&Op::SetAttributes { ino, set: &resize(0) })?;
+            self.execute(&Command::SetAttributes { ino, set: resize(0) })?;
         }
         for (index, extent) in data.extents.iter().enumerate() {
             let position = if index == 0 { WritePosition::Replace } else { WritePosition::At };
             let (place, data) = (position(extent.offset), extent.bytes[..].into());
-            self.execute(&Op::Write(&Write { ino, place, data, clear_set_id }))?;
+            self.execute(&Command::Write(Write { ino, place, data, clear_set_id }))?;
         }
         if self.inode(ino)?.attributes(ino).size != data.size {
-            self.execute(&Op::SetAttributes { ino, set: &resize(data.size) })?;
+            self.execute(&Command::SetAttributes { ino, set: resize(data.size) })?;
         }
         Ok(())
     }
@@ -205,17 +205,17 @@ impl Txn<'_> {
         }
         // A role is set before its options, and removed after them.
         for old in current.iter().rev().filter(|old| wanted.iter().all(|it| it.name != old.name)) {
-            self.execute(&Op::RemoveXattr { ino, name: &old.name })?;
+            self.execute(&Command::RemoveXattr { ino, name: old.name.clone() })?;
         }
-        for Xattr { name, value } in wanted {
-            self.execute(&Op::SetXattr { ino, name, value, how: XattrMode::Set })?;
+        for Xattr { name, value } in wanted.iter().cloned() {
+            self.execute(&Command::SetXattr { ino, name, value, how: XattrMode::Set })?;
         }
         Ok(())
     }
 
     fn set_mtime(&mut self, ino: Ino, mtime: Option<Time>) -> Result<(), Refusal> {
         let set = SetAttributes { mtime: mtime.map(TimeOrStamp::Time), ..SetAttributes::default() };
-        self.execute(&Op::SetAttributes { ino, set: &set }).map(drop)
+        self.execute(&Command::SetAttributes { ino, set }).map(drop)
     }
 }
 

@@ -11,8 +11,8 @@ use crate::limits::{PUBLISHED_EDITS_MAX, STAGED_BYTES_MAX};
 use crate::tree::inode::{Body, Inode};
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Attributes, Close, Content, Create, Ino, NewNode, Op, Purpose, Refusal, Reply, Role, SessionId,
-    SetAttributes, Tree, Write, WritePosition,
+    Attributes, Close, Command, Content, Create, Ino, NewNode, Purpose, Refusal, Reply, Role,
+    SessionId, SetAttributes, Tree, Write, WritePosition,
 };
 use bincode::config::standard;
 use bincode::{Decode, Encode};
@@ -190,7 +190,7 @@ impl Txn<'_> {
                 let mode = mode & PERMISSIONS;
                 let create =
                     Create { parent, name, node, mode, uid, gid, ticket: None, wait: false };
-                match self.execute(&Op::Create(&create))? {
+                match self.execute(&Command::Create(create))? {
                     Reply::Created { ino, .. } if !data.is_empty() => self.write_whole(ino, data),
                     _ => Ok(()),
                 }
@@ -208,7 +208,7 @@ impl Txn<'_> {
                 let Some(mode) = mode else { return Ok(()) };
                 let mode = self.inode(found.ino)?.mode() & !PERMISSIONS | mode & PERMISSIONS;
                 let set = SetAttributes { mode: Some(mode), ..SetAttributes::default() };
-                self.execute(&Op::SetAttributes { ino: found.ino, set: &set }).map(drop)
+                self.execute(&Command::SetAttributes { ino: found.ino, set }).map(drop)
             }
             (EditKind::Remove, Some(found)) => self.remove_path(caller, path, &found),
             _ => Err(Refusal::Stale),
@@ -246,7 +246,7 @@ impl Txn<'_> {
         if new.uid != old.uid || new.gid != old.gid {
             let set =
                 SetAttributes { uid: Some(old.uid), gid: Some(old.gid), ..Default::default() };
-            self.execute(&Op::SetAttributes { ino: new.ino, set: &set })?;
+            self.execute(&Command::SetAttributes { ino: new.ino, set })?;
         }
         Ok(())
     }
@@ -254,7 +254,7 @@ impl Txn<'_> {
     fn write_whole(&mut self, ino: Ino, data: &[u8]) -> Result<(), Refusal> {
         let place = WritePosition::Replace(0);
         let write = Write { ino, place, data: data.into(), clear_set_id: true };
-        self.execute(&Op::Write(&write)).map(drop)
+        self.execute(&Command::Write(write)).map(drop)
     }
 }
 

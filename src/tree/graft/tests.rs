@@ -5,7 +5,7 @@ use crate::tree::history::{Author, Erase};
 use crate::tree::znodes::tests::fixture::{Fixture, create, create_as, delete, set};
 use crate::tree::znodes::{AclList, Lifetime, Namespace, Operation, Permissions};
 use crate::tree::{
-    Attributes, Command, ConditionalBreak, Ino, NewNode, Op, Refusal, Replace, Reply, Revision,
+    Attributes, Command, ConditionalBreak, Ino, NewNode, Refusal, Replace, Reply, Revision,
     SetAttributes, Tree, XattrMode,
 };
 
@@ -204,7 +204,7 @@ fn extension_commands_keep_their_encoding() {
     batch.edits.extend(others.map(|operation| Edit { path: b"/p".into(), operation }));
     let link = Command::Link { ino: Ino(9), parent: Ino::ROOT, name: b"n"[..].into() };
     let authored = it.tree.with_author(link, Author { uid: 7, pid: 8 });
-    assert!(matches!(authored.op(), Op::Authored(_)) && !authored.op().bypasses_own_kernel());
+    assert!(matches!(authored, Command::Authored(_)) && !authored.bypasses_own_kernel());
 
     let encode = |command| bincode::encode_to_vec(command, bincode::config::standard()).unwrap();
     let seen = Revision { ino: Ino(9), mzxid: 10 };

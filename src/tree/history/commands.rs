@@ -5,8 +5,7 @@ use super::record::User;
 use crate::tree::level::{HISTORY_LEVEL, ORIGIN_LEVEL, RESERVE_LEVEL};
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Command, Op, OwnerCommand, Permission, Refusal, RenameMode, Reply, SetAttributes, TimeOrStamp,
-    Tree,
+    Command, OwnerCommand, Permission, Refusal, RenameMode, Reply, SetAttributes, TimeOrStamp, Tree,
 };
 use bincode::{Decode, Encode};
 
@@ -28,7 +27,7 @@ pub(crate) struct Authored {
 /// A command of the log with its origin.
 #[derive(Encode, Decode)]
 pub(crate) struct Attributed {
-    /// [`Op::bypasses_own_kernel`] of the command, so that nobody must decode it to know that.
+    /// [`Command::bypasses_own_kernel`] of the command, so that nobody must decode it to know that.
     pub bypasses_own_kernel: bool,
     pub origin: Origin,
     pub command: Command,
@@ -40,29 +39,30 @@ pub(crate) struct Erase {
     pub path: Vec<u8>,
 }
 
-impl Op<'_> {
+impl Command {
     /// Returns whether the command can be wrapped with an author. Replicas and observers inspect
     /// locks, claims and write-backs before the tree does, so those travel unwrapped.
     ///
     /// The list is part of level 3, and can gain only commands of a later level.
     pub(super) fn takes_author(&self) -> bool {
         match self {
-            Op::Rename { how, .. } | Op::AsOwner { deed: OwnerCommand::Rename { how, .. }, .. } => {
+            Command::Rename { how, .. }
+            | Command::AsOwner { deed: OwnerCommand::Rename { how, .. }, .. } => {
                 !matches!(how, RenameMode::Claim(_))
             }
-            Op::SetAttributes { set, .. } => {
-                **set != SetAttributes { mtime: Some(TimeOrStamp::Stamp), ..Default::default() }
+            Command::SetAttributes { set, .. } => {
+                *set != SetAttributes { mtime: Some(TimeOrStamp::Stamp), ..Default::default() }
             }
-            Op::SetXattr { .. }
-            | Op::Link { .. }
-            | Op::Unlink { .. }
-            | Op::RemoveDirectory { .. }
-            | Op::Write(_)
-            | Op::Allocate { .. }
-            | Op::RemoveXattr { .. }
-            | Op::AsOwner { .. }
-            | Op::Writer(_)
-            | Op::DropSetId { .. } => true,
+            Command::SetXattr { .. }
+            | Command::Link { .. }
+            | Command::Unlink { .. }
+            | Command::RemoveDirectory { .. }
+            | Command::Write(_)
+            | Command::Allocate { .. }
+            | Command::RemoveXattr { .. }
+            | Command::AsOwner { .. }
+            | Command::Writer(_)
+            | Command::DropSetId { .. } => true,
             _ => false,
         }
     }
@@ -70,9 +70,9 @@ impl Op<'_> {
     /// Returns whether the command can be wrapped with an origin. The list is part of level 4.
     pub(crate) fn takes_origin(&self) -> bool {
         match self {
-            Op::Create(create) => create.ticket.is_none(),
-            Op::Graft(_) | Op::Replace(_) | Op::Publication(_) => true,
-            op => op.takes_author(),
+            Command::Create(create) => create.ticket.is_none(),
+            Command::Graft(_) | Command::Replace(_) | Command::Publication(_) => true,
+            _ => self.takes_author(),
         }
     }
 
@@ -80,9 +80,9 @@ impl Op<'_> {
         use OwnerCommand::{RemoveDirectory, Unlink};
         matches!(
             self,
-            Op::Unlink { .. }
-                | Op::RemoveDirectory { .. }
-                | Op::AsOwner { deed: Unlink { .. } | RemoveDirectory { .. }, .. }
+            Command::Unlink { .. }
+                | Command::RemoveDirectory { .. }
+                | Command::AsOwner { deed: Unlink { .. } | RemoveDirectory { .. }, .. }
         )
     }
 }
@@ -90,15 +90,14 @@ impl Op<'_> {
 impl Tree {
     /// Wraps a command with its origin, if the command and the feature level allow that.
     pub(crate) fn with_origin(&self, command: Command, origin: Origin) -> Command {
-        let op = command.op();
-        if self.level < ORIGIN_LEVEL || !op.takes_origin() {
+        if self.level < ORIGIN_LEVEL || !command.takes_origin() {
             return command;
         }
         if !origin.is_within_limits() {
             return self.with_user(command, Author { uid: origin.uid, pid: 0 });
         }
 
-        let bypasses_own_kernel = op.bypasses_own_kernel();
+        let bypasses_own_kernel = command.bypasses_own_kernel();
         Attributed { bypasses_own_kernel, origin, command }.to_command()
     }
 
@@ -111,9 +110,8 @@ impl Tree {
     /// Wraps a command with its author, if the history needs that. An unwrapped command counts as
     /// root's. A removal is always wrapped, because the pid shows where an `rm -rf` began.
     pub(crate) fn with_author(&self, command: Command, author: Author) -> Command {
-        let op = command.op();
-        let is_needed = author.uid != 0 || op.is_removal();
-        if is_needed && self.level >= HISTORY_LEVEL && op.takes_author() {
+        let is_needed = author.uid != 0 || command.is_removal();
+        if is_needed && self.level >= HISTORY_LEVEL && command.takes_author() {
             Authored { author, command }.to_command()
         } else {
             command
@@ -125,31 +123,29 @@ impl Txn<'_> {
     /// Runs the command inside [`Tree::with_author`], with all of its checks.
     pub fn execute_authored(&mut self, authored: Authored) -> Result<Reply, Refusal> {
         let Authored { author, command } = authored;
-        let op = command.op();
-        if !op.takes_author() {
+        if !command.takes_author() {
             return Err(Refusal::Invalid);
         }
-        assert_eq!(op.permission(), Permission::AnySession, "admission sees only the wrapper");
+        assert_eq!(command.permission(), Permission::AnySession, "admission sees only the wrapper");
 
         self.act_for(author.uid);
-        let series = op.is_removal().then_some(author.pid.into());
+        let series = command.is_removal().then_some(author.pid.into());
         self.tree.note_user(|| User::Uid(author.uid), series);
-        self.execute(&op)
+        self.execute(&command)
     }
 
     /// Runs the command inside [`Tree::with_origin`], with all of its checks.
     pub fn execute_attributed(&mut self, attributed: Attributed) -> Result<Reply, Refusal> {
         let Attributed { bypasses_own_kernel, origin, command } = attributed;
-        let op = command.op();
-        let is_consistent = op.bypasses_own_kernel() == bypasses_own_kernel;
-        if !op.takes_origin() || !is_consistent || !origin.is_within_limits() {
+        let is_consistent = command.bypasses_own_kernel() == bypasses_own_kernel;
+        if !command.takes_origin() || !is_consistent || !origin.is_within_limits() {
             return Err(Refusal::Invalid);
         }
-        assert_eq!(op.permission(), Permission::AnySession, "admission sees only the wrapper");
+        assert_eq!(command.permission(), Permission::AnySession, "admission sees only the wrapper");
 
         self.act_for(origin.uid);
         // Noted last, because a graft notes a user of its own.
-        let reply = self.execute(&op);
+        let reply = self.execute(&command);
         self.tree.note_user(|| User::Command(origin), None);
         reply
     }

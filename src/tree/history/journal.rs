@@ -8,7 +8,7 @@ use crate::tree::level::HISTORY_LEVEL;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::types::name::EntryName;
 use crate::tree::znodes::{Credentials, Operation};
-use crate::tree::{Ino, Op, SessionId, Tree, Write, WritePosition, Zxid};
+use crate::tree::{Command, Ino, SessionId, Tree, Write, WritePosition, Zxid};
 
 /// The capacity that the lists of steps keep between entries.
 const KEPT_STEPS: usize = 256;
@@ -112,15 +112,16 @@ impl Tree {
 
     /// Notes what the record needs to know about a command. The outermost command determines the
     /// user, unless it calls [`Tree::note_user`].
-    pub(in crate::tree) fn note_command(&mut self, op: &Op<'_>) {
+    pub(in crate::tree) fn note_command(&mut self, command: &Command) {
         let Some(recording) = &mut self.journal.recording else { return };
         recording.is_positioned_write =
-            matches!(op, Op::Write(Write { place: WritePosition::At(_), .. }));
+            matches!(command, Command::Write(Write { place: WritePosition::At(_), .. }));
 
-        recording.user.get_or_insert_with(|| match op {
-            Op::Create(create) | Op::JoinQueue { create, .. } => User::Uid(create.uid),
-            Op::Replace(_) => User::Uid(0),
-            _ if self.level >= HISTORY_LEVEL && op.takes_author() => User::Uid(0),
+        recording.user.get_or_insert_with(|| match command {
+            Command::Create(create) => User::Uid(create.uid),
+            Command::JoinQueue { create, .. } => User::Uid(create.uid),
+            Command::Replace(_) => User::Uid(0),
+            _ if self.level >= HISTORY_LEVEL && command.takes_author() => User::Uid(0),
             _ => User::Unknown,
         });
     }

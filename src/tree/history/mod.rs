@@ -93,7 +93,7 @@
 //!
 //! # Undo
 //!
-//! An undo plans against one copy of the tree (`cluster/history/undo/`). Each log entry of its
+//! An undo plans against one copy of the tree (`edits/history/undo/`). Each log entry of its
 //! graft starts with *guards*, which name the state in which the plan found each path
 //! (`tree/graft/guard.rs`). If a path has changed or is locked, the state machine applies nothing
 //! of the entry. The undo drops that path and proposes the rest again. At level 3 the host checks

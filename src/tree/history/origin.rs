@@ -2,8 +2,7 @@
 //!
 //! The order of fields and variants is part of the formats of the log and the history.
 
-use crate::tree::level::ORIGIN_LEVEL;
-use crate::tree::{Level, Zxid};
+use crate::tree::Zxid;
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
@@ -40,8 +39,6 @@ pub(crate) enum Extent {
 }
 
 impl Origin {
-    pub const LEVEL: Level = ORIGIN_LEVEL;
-
     pub(super) fn is_within_limits(&self) -> bool {
         self.login.iter().chain([&self.program]).all(|name| name.len() <= NAME_BYTES_MAX)
     }

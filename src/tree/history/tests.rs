@@ -138,25 +138,9 @@ fn an_author_cannot_wrap_a_command_that_is_reserved_for_replicas() {
             Authored { author: Author { uid: 1, pid: 1 }, command: inner.clone() }.to_command();
         assert_eq!(zk.apply(zk.mount, wrapped), Err(Refusal::Invalid));
 
-        let bypasses_own_kernel = inner.op().bypasses_own_kernel();
+        let bypasses_own_kernel = inner.bypasses_own_kernel();
         let wrapped = Attributed { bypasses_own_kernel, origin: origin(), command: inner };
         assert_eq!(zk.apply(zk.mount, wrapped.to_command()), Err(Refusal::Invalid));
-    }
-}
-
-#[test]
-fn a_write_with_an_author_can_be_acknowledged_early() {
-    let (mut zk, ino) = (Fixture::new(), Ino::BACKUP_STRATEGY_FULL);
-    zk.tree.level = 4;
-    let write = Write { ino, place: WritePosition::End, data: [1; 300].into(), clear_set_id: true };
-    let author = Author { uid: 1000, pid: 99_999 };
-    let authored = zk.tree.with_author(Command::Write(write.clone()), author);
-    let attributed = zk.tree.with_origin(Command::Write(write), origin());
-    assert!(matches!((authored.op(), attributed.op()), (Op::Authored(_), Op::Attributed(_))));
-
-    for command in [authored, attributed] {
-        zk.apply(zk.mount, command).unwrap();
-        assert_eq!(entry::writer_and_file(zk.log.last().unwrap(), LEVEL), Some((zk.mount, ino)));
     }
 }
 

@@ -64,6 +64,7 @@ type EndedSessions = CowMap<SessionId, (), 64>;
 
 /// The result of an accepted lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum LockGrant {
     /// The lock is held, with this fencing token.
     Held { token: Zxid },
@@ -73,6 +74,7 @@ pub enum LockGrant {
 
 /// The grant of a lock to a queued request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Grant {
     pub session: SessionId,
     /// The locked file, or the ticket.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of one cleanup batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct EndedLocks {
     /// The waiters that were granted a lock.
     pub grants: Vec<Grant>,
@@ -16,6 +17,7 @@ pub struct EndedLocks {
 
 /// A ticket that was removed from its queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct EndedTicket {
     pub directory: Ino,
     pub name: Name,

@@ -84,75 +84,68 @@ use crate::tree::level::{
 };
 use crate::tree::txn::Txn;
 use crate::tree::{
-    Change, Command, Op, Refusal, RenameMode, ReplicaId, Reply, SetAttributes, Tree, Write,
+    Change, Command, Refusal, RenameMode, ReplicaId, Reply, SetAttributes, Tree, Write,
     WritePosition,
 };
 
 impl Command {
     /// Returns the feature level that introduced this command. Clusters at a lower level reject it.
     pub fn level(&self) -> Level {
-        self.op().level()
-    }
-}
-
-impl Op<'_> {
-    /// Returns the feature level that introduced this command.
-    pub fn level(&self) -> Level {
         match self {
-            Op::Probe { level } => (*level).max(FIRST_LEVEL),
-            Op::Znodes(payload) => payload.level(),
-            Op::Follow(_) => FOLLOW_LEVEL,
-            Op::Graft(_) => GRAFT_LEVEL,
-            Op::SkipZxids(_) => SKIP_LEVEL,
-            Op::IssueScopedToken(_) => SCOPE_LEVEL,
-            Op::IssueReadToken(_) => READ_SCOPE_LEVEL,
-            Op::Orphans(_) | Op::Watermark(_) => WATERMARK_LEVEL,
-            Op::Authored(_) | Op::Erase(_) => HISTORY_LEVEL,
-            Op::Attributed(_) => ORIGIN_LEVEL,
-            Op::Writer(_) | Op::Publication(_) => WRITERS_LEVEL,
-            Op::Replace(_) | Op::ConditionalBreak(_) => 3,
-            Op::Write(Write { place: WritePosition::Truncated { .. }, .. })
-            | Op::AsOwner { .. }
-            | Op::DropSetId { .. }
-            | Op::Rename { how: RenameMode::Claim(_), .. }
-            | Op::EndEntry { .. }
-            | Op::LeaveQueue { .. } => 2,
-            Op::OpenSession { .. }
-            | Op::MoveSession { .. }
-            | Op::CloseSession
-            | Op::ExpireSessions { .. }
-            | Op::Create(_)
-            | Op::Link { .. }
-            | Op::Unlink { .. }
-            | Op::RemoveDirectory { .. }
-            | Op::Rename { .. }
-            | Op::Write(_)
-            | Op::SetAttributes { .. }
-            | Op::Allocate { .. }
-            | Op::Store(_)
-            | Op::SetXattr { .. }
-            | Op::RemoveXattr { .. }
-            | Op::LetGo { .. }
-            | Op::Lock(_)
-            | Op::Unlock { .. }
-            | Op::CancelWait { .. }
-            | Op::JoinQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::RecordSnapshot { .. }
-            | Op::Found { .. }
-            | Op::SetMembers { .. }
-            | Op::Work
-            | Op::IssueToken { .. }
-            | Op::RedeemToken { .. }
-            | Op::RevokeToken { .. }
-            | Op::DeclareProgram { .. }
-            | Op::RaiseLevel { .. }
-            | Op::KeepSealed { .. }
-            | Op::AmendSnapshot { .. }
-            | Op::ForgetSnapshot { .. }
-            | Op::BreakLock { .. }
-            | Op::SetLimits { .. }
-            | Op::EndEphemeral { .. } => 1,
+            Command::Probe { level } => (*level).max(FIRST_LEVEL),
+            Command::Znodes(payload) => payload.level(),
+            Command::Follow(_) => FOLLOW_LEVEL,
+            Command::Graft(_) => GRAFT_LEVEL,
+            Command::SkipZxids(_) => SKIP_LEVEL,
+            Command::IssueScopedToken(_) => SCOPE_LEVEL,
+            Command::IssueReadToken(_) => READ_SCOPE_LEVEL,
+            Command::Orphans(_) | Command::Watermark(_) => WATERMARK_LEVEL,
+            Command::Authored(_) | Command::Erase(_) => HISTORY_LEVEL,
+            Command::Attributed(_) => ORIGIN_LEVEL,
+            Command::Writer(_) | Command::Publication(_) => WRITERS_LEVEL,
+            Command::Replace(_) | Command::ConditionalBreak(_) => 3,
+            Command::Write(Write { place: WritePosition::Truncated { .. }, .. })
+            | Command::AsOwner { .. }
+            | Command::DropSetId { .. }
+            | Command::Rename { how: RenameMode::Claim(_), .. }
+            | Command::EndEntry { .. }
+            | Command::LeaveQueue { .. } => 2,
+            Command::OpenSession { .. }
+            | Command::MoveSession { .. }
+            | Command::CloseSession
+            | Command::ExpireSessions { .. }
+            | Command::Create(_)
+            | Command::Link { .. }
+            | Command::Unlink { .. }
+            | Command::RemoveDirectory { .. }
+            | Command::Rename { .. }
+            | Command::Write(_)
+            | Command::SetAttributes { .. }
+            | Command::Allocate { .. }
+            | Command::Store(_)
+            | Command::SetXattr { .. }
+            | Command::RemoveXattr { .. }
+            | Command::LetGo { .. }
+            | Command::Lock(_)
+            | Command::Unlock { .. }
+            | Command::CancelWait { .. }
+            | Command::JoinQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::RecordSnapshot { .. }
+            | Command::Found { .. }
+            | Command::SetMembers { .. }
+            | Command::Work
+            | Command::IssueToken { .. }
+            | Command::RedeemToken { .. }
+            | Command::RevokeToken { .. }
+            | Command::DeclareProgram { .. }
+            | Command::RaiseLevel { .. }
+            | Command::KeepSealed { .. }
+            | Command::AmendSnapshot { .. }
+            | Command::ForgetSnapshot { .. }
+            | Command::BreakLock { .. }
+            | Command::SetLimits { .. }
+            | Command::EndEphemeral { .. } => 1,
         }
     }
 }
@@ -169,8 +162,7 @@ impl Tree {
         Tree { level: LEVEL, ..Tree::new() }
     }
 
-    /// Returns `command`, or its closest older equivalent if it exceeds the cluster's level. A
-    /// mount thus keeps its previous behavior until all members are upgraded.
+    /// Returns `command`, or its closest older equivalent if it exceeds the cluster's level.
     pub fn lowered(&self, command: Command) -> Command {
         match command {
             command if command.level() <= self.level => command,

@@ -98,6 +98,7 @@ pub(crate) struct Token {
 
 /// A read-only view of a join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TokenView<'a> {
     pub id: u64,
     pub terms: &'a TokenTerms,

@@ -1,10 +1,10 @@
 //! Breaks a lock only if it has not been granted again since an operator looked at it.
 
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Op, Refusal, Reply, Zxid};
+use crate::tree::{Command, Ino, Refusal, Reply, Zxid};
 use bincode::{Decode, Encode};
 
-/// An [`Op::BreakLock`] with a condition. Like `keepfs unlock`, it is open to observers unless
+/// An [`Command::BreakLock`] with a condition. Like `keepfs unlock`, it is open to observers unless
 /// their root is squashed.
 #[derive(Encode, Decode)]
 pub(crate) struct ConditionalBreak {
@@ -31,7 +31,7 @@ impl Txn<'_> {
         if newest.ok_or(Refusal::NotFound)? != token {
             return Err(Refusal::Stale);
         }
-        self.execute(&Op::BreakLock { ino })
+        self.execute(&Command::BreakLock { ino })
     }
 }
 

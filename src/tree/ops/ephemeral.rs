@@ -16,6 +16,7 @@ pub const CLAIMED: &str = ".claimed";
 
 /// An ephemeral entry that expires unless it is renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Leased {
     pub ino: Ino,
     /// The time of the last renewal, which is the inode's `ctime`.

@@ -103,7 +103,7 @@
 //! # Grafts
 //!
 //! A graft copies a subtree of another tree into this one, for `tree restore` and `undo`
-//! (`tree/graft/`, `cluster/graft/`). The planner applies each edit to a private copy of the tree.
+//! (`tree/graft/`, `edits/graft/`). The planner applies each edit to a private copy of the tree.
 //! A dry run therefore meets the same refusals as a real one.
 //!
 //! Edits name paths, and up to 256 share a log entry. Each runs as ordinary commands, after a check

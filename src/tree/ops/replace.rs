@@ -1,7 +1,7 @@
 //! Compare-and-set for the content of a file.
 
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Op, Refusal, Reply, Tree, Write, WritePosition, Zxid};
+use crate::tree::{Command, Ino, Refusal, Reply, Tree, Write, WritePosition, Zxid};
 use bincode::{Decode, Encode};
 
 /// Identifies one content of one file. Inode numbers are never reused, so neither is a revision.
@@ -42,7 +42,7 @@ impl Txn<'_> {
             return Err(Refusal::Fenced);
         }
         let place = WritePosition::Replace(0);
-        self.execute(&Op::Write(&Write { ino: seen.ino, place, data, clear_set_id: false }))
+        self.execute(&Command::Write(Write { ino: seen.ino, place, data, clear_set_id: false }))
     }
 }
 

@@ -76,8 +76,7 @@ impl Image {
     }
 
     /// Returns the piece that asks a host which blocks it has, if the cluster's level allows that.
-    ///
-    /// It is an image of only the head, from which an older release learns that it is too old.
+    /// It is an image of only the head.
     pub fn offer(&self) -> Option<Vec<u8>> {
         let mut records = Vec::new();
         Record::Head(Head::of(&self.tree)).append_to(&mut records);

@@ -17,9 +17,9 @@
 //!
 //! On a replica, [`Viewers`] finds the hosts that an entry concerns. No other host costs anything.
 //!
-//! Other observers stay with the log, which released observers need anyway, and which relays can
-//! carry. `undo` and `tree restore` with `--cluster` fetch all that they may read, because they
-//! first try their plan on a copy, against limits, quotas and fences anywhere in the tree.
+//! Other observers stay with the log, which relays can carry. `undo` and `tree restore` with
+//! `--cluster` fetch all that they may read, because they first try their plan on a copy, against
+//! limits, quotas and fences anywhere in the tree.
 
 mod delta;
 mod effects;

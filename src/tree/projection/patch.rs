@@ -10,7 +10,7 @@ use super::writer::{RecordWriter, Sight};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 use crate::tree::inode::{Body, Inode};
 use crate::tree::znodes::projection::{Addressed, Recipients};
-use crate::tree::{Change, Ino, Op, Outcome, Proposal, Reach, SessionId, Subtrees, Tree};
+use crate::tree::{Change, Command, Ino, Outcome, Proposal, Reach, SessionId, Subtrees, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An image replaces a larger patch. This leaves room for one more record in a frame.
@@ -264,7 +264,7 @@ impl PatchWriter<'_> {
             self.writer.put(Record::Jobs(jobs.clone()));
         }
 
-        let changes_kept = matches!(proposal.command.op(), Op::Orphans(_) | Op::LetGo { .. });
+        let changes_kept = matches!(proposal.command, Command::Orphans(_) | Command::LetGo { .. });
         if changes_kept && self.is_own(proposal.session) {
             self.writer.put_kept(tree, proposal.session);
         }

@@ -9,7 +9,7 @@ use super::record::Head;
 use super::viewer::Viewer;
 use crate::tree::access::observer_certificate;
 use crate::tree::znodes::projection::{Recipients, SentAbsences};
-use crate::tree::{Change, Op, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
+use crate::tree::{Change, Command, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
@@ -81,9 +81,9 @@ impl Known {
     }
 
     fn proposer(&self, proposal: &Proposal) -> Option<u64> {
-        match proposal.command.op() {
-            Op::OpenSession { client, .. } => observer_certificate(client),
-            Op::MoveSession { session, .. } => self.certificates.get(&session).copied(),
+        match &proposal.command {
+            Command::OpenSession { client, .. } => observer_certificate(client),
+            Command::MoveSession { session, .. } => self.certificates.get(session).copied(),
             _ => self.certificates.get(&proposal.session).copied(),
         }
     }

@@ -1,19 +1,19 @@
 //! Tells root's commands from those of users.
 
-use crate::tree::Op;
+use crate::tree::Command;
 use crate::tree::access::OBSERVER_PREFIX;
 use crate::tree::txn::{Actor, Txn};
 
 impl Txn<'_> {
     /// Notes the user that a command names. Other commands are root's, unless they are wrapped
     /// with an author or an origin.
-    pub fn note_actor(&mut self, op: &Op<'_>) {
-        match op {
-            Op::Create(create) => self.act_for(create.uid),
-            Op::JoinQueue { create, .. } => self.act_for(create.uid),
-            Op::Lock(lock) => self.act_for(lock.who.uid),
+    pub fn note_actor(&mut self, command: &Command) {
+        match command {
+            Command::Create(create) => self.act_for(create.uid),
+            Command::JoinQueue { create, .. } => self.act_for(create.uid),
+            Command::Lock(lock) => self.act_for(lock.who.uid),
             // Neither a write-back nor a ZooKeeper client has a user id.
-            Op::Store(_) | Op::Znodes(_) => self.actor = Actor::User,
+            Command::Store(_) | Command::Znodes(_) => self.actor = Actor::User,
             _ => {}
         }
     }

@@ -3,11 +3,12 @@
 use super::arguments::{LockOwner, OwnerCommand};
 use super::ids::{Ino, Name, SessionId, Stamp, Zxid};
 use crate::tree::level::Level;
-use crate::tree::{Op, Proposal, RenameMode};
+use crate::tree::{Command, Proposal, RenameMode};
 use bincode::{Decode, Encode};
 
 /// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct Outcome {
     pub reply: Result<Reply, Refusal>,
     /// The changes in the order they were made. Empty for a duplicate proposal, which gets the
@@ -17,6 +18,7 @@ pub struct Outcome {
 
 /// The reply to a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
 pub enum Reply {
     /// The command succeeded and has no result value.
     Done,
@@ -35,6 +37,7 @@ pub enum Reply {
 
 /// The reason why a command was rejected. It is the same on every replica and maps to one errno.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
 pub enum Refusal {
     /// The name does not exist, or the directory was removed.
     NotFound,
@@ -81,8 +84,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// A quota is used up. The enum cannot gain a variant, so this shares one whose errno is
-    /// ENOSPC. Only `SetXattr` can have the other meaning; see [`crate::tree::Tree::xattr_fits`].
+    /// A quota is used up. Messages and the state hash have it as a variant whose errno is ENOSPC.
+    /// Only `SetXattr` can have the other meaning; see [`crate::tree::Tree::xattr_fits`].
     pub(crate) const OVER_QUOTA: Refusal = Refusal::XattrTooBig;
 
     /// Like [`Refusal::errno`], but EDQUOT for [`Refusal::OVER_QUOTA`].
@@ -129,6 +132,7 @@ impl Refusal {
 ///
 /// The order of the variants must not change: their indexes are part of the state hash.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
 pub enum Change {
     /// The mode, owner, times, link count, xattrs or role changed. Also emitted for a directory
     /// after each change to its entries.
@@ -302,80 +306,81 @@ impl Proposal {
     /// Returns the session whose kernel requested this command and so needs no invalidation.
     /// Returns [`SessionId::NONE`] for commands that no kernel requested as such.
     pub fn origin(&self) -> SessionId {
-        match self.command.op() {
-            Op::EndEphemeral { .. }
-            | Op::EndEntry { .. }
-            | Op::Rename { how: RenameMode::Claim(_), .. }
-            | Op::AsOwner {
-                deed: OwnerCommand::Rename { how: RenameMode::Claim(_), .. }, ..
+        match &self.command {
+            Command::EndEphemeral { .. }
+            | Command::EndEntry { .. }
+            | Command::Rename { how: RenameMode::Claim(_), .. }
+            | Command::AsOwner {
+                deed: OwnerCommand::Rename { how: RenameMode::Claim(_), .. },
+                ..
             } => SessionId::NONE,
-            op if op.bypasses_own_kernel() => SessionId::NONE,
+            command if command.bypasses_own_kernel() => SessionId::NONE,
             _ => self.session,
         }
     }
 }
 
-impl Op<'_> {
+impl Command {
     /// Returns whether the command changes the tree without its host's mount knowing. That mount
     /// must then invalidate its caches like any other, before the reply.
-    pub fn bypasses_own_kernel(&self) -> bool {
+    pub(crate) fn bypasses_own_kernel(&self) -> bool {
         match self {
-            Op::Znodes(_)
-            | Op::Follow(_)
-            | Op::Graft(_)
-            | Op::Erase(_)
-            | Op::Replace(_)
-            | Op::Publication(_)
-            | Op::ConditionalBreak(_) => true,
-            Op::Attributed(payload) => payload.bypasses_own_kernel(),
-            Op::OpenSession { .. }
-            | Op::MoveSession { .. }
-            | Op::CloseSession
-            | Op::ExpireSessions { .. }
-            | Op::Create(_)
-            | Op::Link { .. }
-            | Op::Unlink { .. }
-            | Op::RemoveDirectory { .. }
-            | Op::Rename { .. }
-            | Op::Write(_)
-            | Op::SetAttributes { .. }
-            | Op::Allocate { .. }
-            | Op::Store(_)
-            | Op::SetXattr { .. }
-            | Op::RemoveXattr { .. }
-            | Op::LetGo { .. }
-            | Op::Lock(_)
-            | Op::Unlock { .. }
-            | Op::CancelWait { .. }
-            | Op::JoinQueue { .. }
-            | Op::DropTicket { .. }
-            | Op::RecordSnapshot { .. }
-            | Op::Found { .. }
-            | Op::SetMembers { .. }
-            | Op::Work
-            | Op::IssueToken { .. }
-            | Op::IssueScopedToken(_)
-            | Op::IssueReadToken(_)
-            | Op::Orphans(_)
-            | Op::Watermark(_)
-            | Op::RedeemToken { .. }
-            | Op::RevokeToken { .. }
-            | Op::DeclareProgram { .. }
-            | Op::RaiseLevel { .. }
-            | Op::Probe { .. }
-            | Op::KeepSealed { .. }
-            | Op::AmendSnapshot { .. }
-            | Op::ForgetSnapshot { .. }
-            | Op::SetLimits { .. }
-            | Op::SkipZxids(_)
-            | Op::BreakLock { .. }
-            | Op::EndEphemeral { .. }
-            | Op::AsOwner { .. }
-            | Op::DropSetId { .. }
-            | Op::LeaveQueue { .. }
-            | Op::EndEntry { .. }
-            | Op::Writer(_)
-            | Op::Authored(_) => false,
+            Command::Znodes(_)
+            | Command::Follow(_)
+            | Command::Graft(_)
+            | Command::Erase(_)
+            | Command::Replace(_)
+            | Command::Publication(_)
+            | Command::ConditionalBreak(_) => true,
+            Command::Attributed(payload) => payload.bypasses_own_kernel(),
+            Command::OpenSession { .. }
+            | Command::MoveSession { .. }
+            | Command::CloseSession
+            | Command::ExpireSessions { .. }
+            | Command::Create(_)
+            | Command::Link { .. }
+            | Command::Unlink { .. }
+            | Command::RemoveDirectory { .. }
+            | Command::Rename { .. }
+            | Command::Write(_)
+            | Command::SetAttributes { .. }
+            | Command::Allocate { .. }
+            | Command::Store(_)
+            | Command::SetXattr { .. }
+            | Command::RemoveXattr { .. }
+            | Command::LetGo { .. }
+            | Command::Lock(_)
+            | Command::Unlock { .. }
+            | Command::CancelWait { .. }
+            | Command::JoinQueue { .. }
+            | Command::DropTicket { .. }
+            | Command::RecordSnapshot { .. }
+            | Command::Found { .. }
+            | Command::SetMembers { .. }
+            | Command::Work
+            | Command::IssueToken { .. }
+            | Command::IssueScopedToken(_)
+            | Command::IssueReadToken(_)
+            | Command::Orphans(_)
+            | Command::Watermark(_)
+            | Command::RedeemToken { .. }
+            | Command::RevokeToken { .. }
+            | Command::DeclareProgram { .. }
+            | Command::RaiseLevel { .. }
+            | Command::Probe { .. }
+            | Command::KeepSealed { .. }
+            | Command::AmendSnapshot { .. }
+            | Command::ForgetSnapshot { .. }
+            | Command::SetLimits { .. }
+            | Command::SkipZxids(_)
+            | Command::BreakLock { .. }
+            | Command::EndEphemeral { .. }
+            | Command::AsOwner { .. }
+            | Command::DropSetId { .. }
+            | Command::LeaveQueue { .. }
+            | Command::EndEntry { .. }
+            | Command::Writer(_)
+            | Command::Authored(_) => false,
         }
     }
 }

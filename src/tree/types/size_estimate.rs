@@ -22,7 +22,7 @@ impl Command {
             Command::KeepSealed { new, .. } => new.len(),
             Command::LetGo { inodes } => 8 * inodes.len(),
             Command::AsOwner { users, .. } => 8 * users.len(),
-            _ => 0,
+            _ => self.envelope().map_or(0, |envelope| envelope.value.len()),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::tree::inode::Body;
 use crate::tree::txn::Txn;
 use crate::tree::types::name::check_new_name;
 use crate::tree::{
-    Change, Content, Create, Ino, Name, NewNode, Op, OwnerCommand, Refusal, Reply, Role,
+    Change, Command, Content, Create, Ino, Name, NewNode, OwnerCommand, Refusal, Reply, Role,
     SetAttributes, Write, WritePosition,
 };
 
@@ -19,10 +19,10 @@ const HEADROOM_MIN: u64 = 64 << 10;
 /// Headroom is given only if this many times as much is free, so that it crowds nobody out.
 const HEADROOM_SHARE: u64 = 16;
 
-impl Op<'_> {
+impl Command {
     /// Returns whether [`WriteCommand::InPlace`] can run the command. The list is part of level 6.
     pub(crate) fn carries_closes(&self) -> bool {
-        self.takes_origin() && !self.bypasses_own_kernel() && !matches!(self, Op::Writer(_))
+        self.takes_origin() && !self.bypasses_own_kernel() && !matches!(self, Command::Writer(_))
     }
 }
 
@@ -35,7 +35,7 @@ impl Txn<'_> {
                 Err(Refusal::Invalid)
             }
             WriteCommand::InPlace { closed, stays_open, command } => {
-                self.write_in_place(&closed, stays_open, &command.op())
+                self.write_in_place(&closed, stays_open, &command)
             }
             WriteCommand::Close(closed) => {
                 closed.into_iter().for_each(|close| self.close_hold(self.session, close));
@@ -59,24 +59,24 @@ impl Txn<'_> {
         &mut self,
         closed: &[Close],
         stays_open: bool,
-        op: &Op<'_>,
+        command: &Command,
     ) -> Result<Reply, Refusal> {
-        if !op.carries_closes() {
+        if !command.carries_closes() {
             return Err(Refusal::Invalid);
         }
-        let reply = self.execute(op)?;
+        let reply = self.execute(command)?;
 
         // The closes have happened before the command.
         let of_command = self.changes.len();
         closed.iter().for_each(|close| self.close_hold(self.session, *close));
         self.changes.rotate_left(of_command);
 
-        match (op, &reply) {
+        match (command, &reply) {
             _ if !stays_open => {}
-            (Op::Create(_), Reply::Created { ino, .. })
-            | (Op::Write(Write { ino, .. }) | Op::Allocate { ino, .. }, _)
-            | (Op::SetAttributes { ino, .. }, _)
-            | (Op::AsOwner { deed: OwnerCommand::SetAttributes { ino, .. }, .. }, _) => {
+            (Command::Create(_), Reply::Created { ino, .. })
+            | (Command::Write(Write { ino, .. }) | Command::Allocate { ino, .. }, _)
+            | (Command::SetAttributes { ino, .. }, _)
+            | (Command::AsOwner { deed: OwnerCommand::SetAttributes { ino, .. }, .. }, _) => {
                 self.keep_open(*ino);
             }
             _ => {}
@@ -118,7 +118,7 @@ impl Txn<'_> {
 
     /// Returns the role of the directory, if it can get this file.
     fn check_creation(&self, create: &Create) -> Result<Role, Refusal> {
-        self.admit(&Op::Create(create))?;
+        self.admit(&Command::Create(create.clone()))?;
         check_new_name(create.parent, &create.name)?;
 
         let role = self.linked_directory(create.parent)?.state.role;
@@ -139,7 +139,7 @@ impl Txn<'_> {
         place: Option<&FuturePlace>,
     ) -> Result<(), Refusal> {
         // Each edit of a backup strategy is validated.
-        if self.admit(&Op::Write(&empty_write(ino, WritePosition::End)))?.is_some() {
+        if self.admit(&Command::Write(empty_write(ino, WritePosition::End)))?.is_some() {
             return Err(Refusal::NotPermitted);
         }
         self.writable_content(ino)?;
@@ -164,7 +164,7 @@ impl Txn<'_> {
             None => self.check_new_znode_of(parent, &name, size),
             Some((_, old)) if self.inode(old)?.is_directory() => Err(Refusal::IsADirectory),
             Some((_, old)) => {
-                self.admit(&Op::Unlink { parent, name: &name })?;
+                self.admit(&Command::Unlink { parent, name })?;
                 self.check_successor(old, ino)?;
                 self.check_znode_length(old, size)
             }
@@ -236,7 +236,7 @@ impl Txn<'_> {
         let set = SetAttributes { size: None, ..publish.set };
         let has_set = set != SetAttributes::default() && self.inode(ino)?.uid == publish.owner;
         if has_set {
-            self.admit(&Op::SetAttributes { ino, set: &set })?;
+            self.admit(&Command::SetAttributes { ino, set: set.clone() })?;
         }
 
         if let Some(contents) = contents {

@@ -70,4 +70,4 @@ pub(crate) use request::*;
 pub(crate) use table::*;
 pub(crate) use view::*;
 
-pub(crate) use super::level::{ATTENDANCE_LEVEL, QUOTA_LEVEL, WITHDRAWAL_LEVEL, ZNODE_LEVEL};
+pub(crate) use super::level::ZNODE_LEVEL;

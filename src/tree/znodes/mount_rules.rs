@@ -5,23 +5,25 @@ use super::table::Origin;
 use super::view::ZnodeView;
 use crate::tree::access::exempt_from_file_rules;
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, NewNode, Op, ROLE_XATTR, Refusal, RenameMode, Role, SessionId};
+use crate::tree::{Command, Ino, NewNode, ROLE_XATTR, Refusal, RenameMode, Role, SessionId};
 
 impl Txn<'_> {
     /// Rejects a command whose result ZooKeeper's data model cannot express.
-    pub fn check_znode_rules(&self, op: &Op<'_>) -> Result<(), Refusal> {
+    pub fn check_znode_rules(&self, command: &Command) -> Result<(), Refusal> {
         if !self.tree.znodes().is_enabled() {
             return Ok(());
         }
-        match op {
-            Op::Create(create) => match create.node {
+        match command {
+            Command::Create(create) => match create.node {
                 NewNode::File => self.check_znode_name(create.parent, &create.name, false),
                 NewNode::Directory => self.check_znode_name(create.parent, &create.name, true),
                 _ if self.main_znode(create.parent).is_some() => Err(Refusal::NotPermitted),
                 _ => Ok(()),
             },
-            Op::JoinQueue { directory, name, .. } => self.check_znode_name(*directory, name, false),
-            Op::Link { ino, parent, .. } => {
+            Command::JoinQueue { directory, name, .. } => {
+                self.check_znode_name(*directory, name, false)
+            }
+            Command::Link { ino, parent, .. } => {
                 let source = self.tree.directory_of(*ino).and_then(|from| self.main_znode(from));
                 match (source, self.main_znode(*parent)) {
                     (None, None) => Ok(()),
@@ -29,37 +31,37 @@ impl Txn<'_> {
                     _ => Err(Refusal::CrossDevice),
                 }
             }
-            Op::Unlink { parent, name } | Op::RemoveDirectory { parent, name } => {
+            Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 self.check_not_built_in_znode(*parent, name)
             }
-            Op::Rename { from, name, to, new_name, how } => {
+            Command::Rename { from, name, to, new_name, how } => {
                 self.check_not_built_in_znode(*from, name)?;
                 self.check_not_built_in_znode(*to, new_name)?;
                 self.check_znode_rename((*from, name), (*to, new_name), *how)
             }
-            Op::SetXattr { ino, name, value, .. } if name[..] == *ROLE_XATTR => {
+            Command::SetXattr { ino, name, value, .. } if name[..] == *ROLE_XATTR => {
                 self.check_znode_role(*ino, value)
             }
             // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_) => Ok(()),
-            Op::Write(_)
-            | Op::Store(_)
-            | Op::Allocate { .. }
-            | Op::SetAttributes { .. }
-            | Op::DropSetId { .. }
-            | Op::SetXattr { .. }
-            | Op::RemoveXattr { .. }
-            | Op::Lock(_)
-            | Op::DropTicket { .. }
-            | Op::Znodes(_)
-            | Op::Erase(_)
-            | Op::ConditionalBreak(_)
+            Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_) => Ok(()),
+            Command::Write(_)
+            | Command::Store(_)
+            | Command::Allocate { .. }
+            | Command::SetAttributes { .. }
+            | Command::DropSetId { .. }
+            | Command::SetXattr { .. }
+            | Command::RemoveXattr { .. }
+            | Command::Lock(_)
+            | Command::DropTicket { .. }
+            | Command::Znodes(_)
+            | Command::Erase(_)
+            | Command::ConditionalBreak(_)
             | exempt_from_file_rules!() => Ok(()),
         }
     }

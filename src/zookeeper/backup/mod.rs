@@ -7,8 +7,8 @@
 mod resource;
 mod worker;
 
+use crate::backup_api::streams::{StreamSink, StreamStore};
 use crate::cluster::Cluster;
-use crate::cluster::streams::{StreamSink, StreamStore};
 use crate::error::Error;
 use crate::tree::znodes::{Stat, ZnodeError};
 use crate::tree::{Ino, Tree};

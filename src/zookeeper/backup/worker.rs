@@ -2,9 +2,9 @@
 
 use super::resource::{Found, Resource};
 use super::{BackupLogin, BackupService, ViewCall, ViewError, ViewReply, ViewRequest};
+use crate::backup_api::streams::wait;
 use crate::client::{self, Files, Owner};
 use crate::cluster::Cluster;
-use crate::cluster::streams::wait;
 use crate::limits::CONTROL_WRITE_BYTES_MAX;
 use crate::tree::znodes::{ANY_VERSION, Stat, ZnodeError};
 use crate::tree::{Command, Ino};

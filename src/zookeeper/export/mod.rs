@@ -1,4 +1,4 @@
-//! Writes the znodes and sessions as ZooKeeper's data, for `keepfs export zookeeper`.
+//! Writes the znodes and sessions as ZooKeeper's data, for `keepfs zookeeper export`.
 //!
 //! 1. [`snapshot`] surveys a copy of the tree, and then streams it in ZooKeeper's format.
 //! 2. [`directory`] puts that file in place.

@@ -2,7 +2,7 @@
 
 use super::learner::{StreamError, Unfollowable};
 use crate::cluster::Failure;
-use crate::cluster::graft::explain;
+use crate::edits::graft::explain;
 use crate::error::Error;
 use crate::limits::FOLLOWED_BACKLOG_BYTES_MAX;
 use crate::tree::Zxid;

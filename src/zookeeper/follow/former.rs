@@ -2,8 +2,8 @@
 
 use super::learner;
 use crate::cluster::following::EnsembleMember;
-use crate::cluster::tree_recovery::put_file;
 use crate::cluster::{Cluster, Failure};
+use crate::edits::tree_recovery::put_file;
 use crate::tree::{Ino, Tree};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};

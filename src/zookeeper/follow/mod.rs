@@ -5,12 +5,12 @@
 //!                                      '--> replay --> reload --^   (after a snapshot)
 //! ```
 //!
-//! [`seed`] gives `keepfs import zookeeper --follow` the first state. From then on, the [`service`]
+//! [`seed`] gives `keepfs zookeeper import --follow` the first state. From then on, the [`service`]
 //! on keepfs's leader keeps the tree current, until the [`cut_over`].
 //!
 //! # Following an ensemble
 //!
-//! `keepfs import zookeeper --follow` connects to ZooKeeper's leader as an observer and builds the
+//! `keepfs zookeeper import --follow` connects to ZooKeeper's leader as an observer and builds the
 //! first tree from its snapshot. From then on, keepfs's leader is that observer. It proposes one
 //! log entry for each transaction, so mounts, inotify and the history see each. The znodes keep
 //! ZooKeeper's zxids, times and sessions. Other changes below `/zk` fail with EPERM, nothing
@@ -38,9 +38,9 @@
 //! # Cutting over
 //!
 //! The end of the leader's stream proves nothing: a leader that goes down drops what it has queued,
-//! and another may have succeeded it. `keepfs cut-over` instead accounts for the voters, because
-//! every acknowledged write is in the logs of a quorum. A voter is accounted for in one of two
-//! ways:
+//! and another may have succeeded it. `keepfs zookeeper cut-over` instead accounts for the voters,
+//! because every acknowledged write is in the logs of a quorum. A voter is accounted for in one of
+//! two ways:
 //!
 //! - The command has read its logs. It applies what the longest log has beyond the tree, up to 256
 //!   MiB. Logs named with `--logs` that end before the tree may be old copies, and do not count.

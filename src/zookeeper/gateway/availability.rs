@@ -3,7 +3,7 @@
 use super::Context;
 use super::effects::{Caller, Outbox};
 use crate::cluster::Answer;
-use crate::tree::znodes::{QUOTA_LEVEL, ZNODE_LEVEL, ZnodeCommand, ZnodeError, ZnodeReply};
+use crate::tree::znodes::{ZnodeCommand, ZnodeError, ZnodeReply};
 use crate::tree::{ReplicaId, SessionId, Tree};
 use crate::zookeeper::settings::Settings;
 use core::net::SocketAddr;
@@ -72,29 +72,13 @@ impl Availability {
         self.quorum_lost_at.is_some_and(|since| now >= since + QUORUM_LOSS_TIMEOUT)
     }
 
-    /// Logs that clients are served without the quotas that the settings ask for.
-    pub fn report_unenforced_quotas(&mut self, context: Context<'_>, settings: &Settings) {
-        let is_too_old = context.tree.level() < QUOTA_LEVEL;
-        if settings.enforce_quota && is_too_old && self.session(context).is_some() {
-            self.report(format!(
-                "cannot enforce quotas before feature level {QUOTA_LEVEL}: it is reached when all \
-                 replicas run this version"
-            ));
-        }
-    }
-
     /// Proposes to create `/zk` and to announce this replica, unless that is done.
     pub fn set_up(&mut self, context: Context<'_>, outbox: &mut Outbox) {
         let Context { tree, lease: Some(session), now } = context else { return };
         if now < self.next_setup {
             return;
         }
-        if tree.level() < ZNODE_LEVEL {
-            return self.report(format!(
-                "cannot serve ZooKeeper clients before feature level {ZNODE_LEVEL}: it is reached \
-                 when all replicas run this version"
-            ));
-        }
+
         let enable = (!tree.znodes().is_enabled()).then_some(ZnodeCommand::Enable);
         let announce = self.announcement.as_ref().and_then(|own| own.command(tree));
         for command in enable.iter().chain(&announce) {

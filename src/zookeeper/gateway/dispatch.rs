@@ -107,9 +107,7 @@ impl<'a> Turn<'a> {
         let operations = operations.collect();
         let credentials = login.credentials().clone();
 
-        let enforces_quotas = self.shared.settings.enforce_quota
-            && namespace == Namespace::Main
-            && self.context.tree.level() >= znodes::QUOTA_LEVEL;
+        let enforces_quotas = self.shared.settings.enforce_quota && namespace == Namespace::Main;
         let request = if enforces_quotas {
             znodes::Request::UpdateWithinQuotas { credentials, operations }
         } else {

@@ -295,7 +295,6 @@ impl Gateway {
         self.now = now;
         self.availability.record_quorum(has_quorum, now);
         self.availability.set_up(context, &mut self.shared.outbox);
-        self.availability.report_unenforced_quotas(context, &self.shared.settings);
         self.catch_up(context);
         self.retain_events(context);
         self.attend_to_sessions(context, has_quorum);

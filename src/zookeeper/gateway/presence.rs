@@ -10,7 +10,7 @@
 use super::Context;
 use super::effects::{Caller, Outbox};
 use crate::cluster::Answer;
-use crate::tree::znodes::{ATTENDANCE_LEVEL, Attendance, ZnodeCommand};
+use crate::tree::znodes::{Attendance, ZnodeCommand};
 use crate::tree::{SessionId, Zxid};
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ impl Presence {
         let is_back =
             self.is_attending(context.now) && context.tree.znodes().absence(gateway).is_some();
         let is_needed = self.has_inherited || is_back;
-        if !is_needed || self.reporting.is_some() || context.tree.level() < ATTENDANCE_LEVEL {
+        if !is_needed || self.reporting.is_some() {
             return;
         }
 
@@ -108,7 +108,7 @@ impl Presence {
     /// short `session_timeout`, its keep-alives are too frequent for it to be declared absent.
     pub fn resign(&mut self, context: Context<'_>, outbox: &mut Outbox) {
         let Context { tree, lease: Some(gateway), .. } = context else { return };
-        if self.reporting.is_some() || tree.level() < ATTENDANCE_LEVEL {
+        if self.reporting.is_some() {
             return;
         }
 

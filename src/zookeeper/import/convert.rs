@@ -13,7 +13,6 @@ use crate::tree::znodes::{
 };
 use crate::tree::{BackupOrigin, NameKey, SessionId, Tree, TreeLimits};
 use crate::util::clock::wall_clock;
-use crate::util::size;
 use crate::util::{escape, random};
 use crate::zookeeper::protocol::LENGTH_BYTES;
 use bytesize::ByteSize;
@@ -114,9 +113,9 @@ impl Inventory {
 pub(crate) fn describe(limits: &TreeLimits) -> String {
     format!(
         "the tree can hold {} in {} inodes, and {} in one znode; `keepfs limits` changes that",
-        size::bytes(limits.tree_bytes),
+        ByteSize(limits.tree_bytes),
         limits.inodes,
-        size::bytes(limits.file_bytes)
+        ByteSize(limits.file_bytes)
     )
 }
 

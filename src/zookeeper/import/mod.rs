@@ -1,4 +1,4 @@
-//! Reads a stopped ZooKeeper's settings and data, for `keepfs import zookeeper`. It writes nothing.
+//! Reads a stopped ZooKeeper's settings and data, for `keepfs zookeeper import`. It writes nothing.
 //!
 //! 1. [`config`] finds the data directories in `zoo.cfg`, and translates the other settings.
 //! 2. [`quorum`] checks that the ensemble has stopped.

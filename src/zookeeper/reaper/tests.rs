@@ -98,27 +98,20 @@ fn a_long_timeout_has_a_longer_pulse() {
 
 /// The gateway may be cut off with a valid pulse when its keepfs session is ended by force.
 #[test]
-fn an_ended_gateways_session_lasts_for_a_pulse_and_its_timeout_at_every_level() {
-    for zk in [Fixture::new(), Fixture::new().at_level_4()] {
-        let mut replicas = Replicas::new(zk);
-        replicas.wait(3 * TIMEOUT);
+fn an_ended_gateways_session_lasts_for_a_pulse_and_its_timeout() {
+    let mut replicas = Replicas::new(Fixture::new().at_level_4());
+    replicas.wait(3 * TIMEOUT);
 
-        let sessions = vec![replicas.zk.gateway];
-        replicas.zk.apply(SessionId::NONE, Command::ExpireSessions { sessions }).unwrap();
-        assert_eq!(replicas.time_to_expiry(|_, _| ()), PULSE_VALIDITY_MIN + TIMEOUT + TICK);
-    }
+    let sessions = vec![replicas.zk.gateway];
+    replicas.zk.apply(SessionId::NONE, Command::ExpireSessions { sessions }).unwrap();
+    assert_eq!(replicas.time_to_expiry(|_, _| ()), PULSE_VALIDITY_MIN + TIMEOUT + TICK);
 }
 
 #[test]
-fn level_3_records_no_absence() {
-    let mut replicas = Replicas::new(Fixture::new());
-    let gateway = replicas.zk.gateway;
-    replicas.silent = vec![gateway];
-    replicas.wait(3 * TIMEOUT);
-    assert!(replicas.is_alive());
-
-    let absent = ZnodeCommand::Attendance(Attendance::Absent { gateway });
-    assert_eq!(replicas.zk.apply(gateway, absent.to_command()), Err(Refusal::TooNew));
+fn a_log_of_level_3_records_no_absence() {
+    let mut zk = Fixture::new();
+    let absent = ZnodeCommand::Attendance(Attendance::Absent { gateway: zk.gateway });
+    assert_eq!(zk.apply(zk.gateway, absent.to_command()), Err(Refusal::TooNew));
 }
 
 #[test]

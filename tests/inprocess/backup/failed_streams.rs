@@ -6,8 +6,8 @@ use keepfs::backup::engine::{Archived, Engine, Label, StreamReader, WriteObserve
 use keepfs::backup::file_id::FileId;
 use keepfs::backup::model::credentials::Credentials;
 use keepfs::backup::repository::Repository;
+use keepfs::backup_api::streams::StreamStore;
 use keepfs::cluster::Failure;
-use keepfs::cluster::streams::StreamStore;
 use keepfs::error::Error;
 use keepfs::tree::Refusal;
 use std::io::{self, Read};

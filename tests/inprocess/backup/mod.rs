@@ -18,7 +18,7 @@ use harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use keepfs::backup::catalog::Catalog;
 use keepfs::backup::file_id::FileId;
 use keepfs::backup::restore::{Depth, Frame};
-use keepfs::cluster::streams::StreamStore;
+use keepfs::backup_api::streams::StreamStore;
 
 #[test]
 fn a_stream_is_on_every_replica_when_close_returns() {
@@ -79,7 +79,7 @@ fn a_suspect_stream_is_stored_but_not_read() {
     assert_eq!(world.read(1).unwrap(), b"good, and much longer than the next");
     world.write(0, b"short").unwrap();
     let last = world.manifests().pop().unwrap();
-    assert!(last.is_complete() && last.warning.unwrap().contains("less than half of the 35 bytes"));
+    assert!(last.is_complete() && last.warning.unwrap().contains("less than half of the 35 B "));
     let name = world.catalog.latest("web1").unwrap().unwrap();
     world.replicas[1].backup.doubt("web1", &name, "it came out later");
     let states: Vec<_> = world.manifests().iter().map(|manifest| manifest.state.name()).collect();

@@ -7,7 +7,7 @@ use super::real_replicas;
 use keepfs::backup::catalog::Catalog;
 use keepfs::backup::file_id::{FileId, FileKind};
 use keepfs::backup::store::Store;
-use keepfs::cluster::streams::StreamStore;
+use keepfs::backup_api::streams::StreamStore;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 

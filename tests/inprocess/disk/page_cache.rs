@@ -3,7 +3,7 @@
 
 use super::{entry, identity, newest_file};
 use crate::support::disk::{self, Filesystem, can_make_disks};
-use keepfs::backup::files::{FileId, FileKind};
+use keepfs::backup::file_id::{FileId, FileKind};
 use keepfs::backup::store::Store;
 use keepfs::disk::{DataDirectory, Disk, FaultInjector, FileOperation, LogWrite, RaftLog};
 use keepfs::replica::SnapshotMark;

@@ -191,33 +191,21 @@ impl Cluster for FakeCluster {
     }
 
     fn status(&self) -> Status {
-        Status {
-            name: "alone".into(),
-            id: 1,
-            pid: std::process::id(),
-            data: "/nowhere".into(),
-            key: None,
-            mounted: true,
-            cluster: None,
-            level: self.tree().level(),
-            role: "alone".into(),
-            term: 0,
-            leader: None,
-            leader_since_secs: 0,
-            quorum: true,
-            reason: None,
-            applied: self.tree().zxid(),
-            commit: self.tree().zxid(),
-            log_first: 0,
-            snapshot: 0,
-            digest: String::new(),
-            session: Some(self.session.to_string()),
-            session_left_ms: 6_000,
-            session_timeout_ms: 10_000,
-            reached: Vec::new(),
-            members: Vec::new(),
-            alarms: Vec::new(),
-        }
+        let mut status = Status::default();
+        status.name = "alone".into();
+        status.id = 1;
+        status.pid = std::process::id();
+        status.data = "/nowhere".into();
+        status.mounted = true;
+        status.level = self.tree().level();
+        status.role = "alone".into();
+        status.quorum = true;
+        status.applied = self.tree().zxid();
+        status.commit = status.applied;
+        status.session = Some(self.session.to_string());
+        status.session_left_ms = 6_000;
+        status.session_timeout_ms = 10_000;
+        status
     }
 
     fn metrics(&self) -> String {

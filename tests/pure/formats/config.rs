@@ -8,7 +8,7 @@ fn load(file: Option<&Path>, environment: &[(&str, &str)], flags: Flags) -> Resu
     Config::load(file, variables, flags).map_err(|error| error.to_string())
 }
 
-fn from_text(text: &str) -> Result<Config, String> {
+fn from_text(text: impl AsRef<[u8]>) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keepfs.toml");
     std::fs::write(&path, text).unwrap();
@@ -35,7 +35,7 @@ fn uncommented(keep: impl Fn(&str) -> bool) -> String {
 
 #[test]
 fn the_unedited_sample_gives_the_defaults() {
-    assert_eq!(from_text(&sample()).unwrap(), Config::default());
+    assert_eq!(from_text(sample()).unwrap(), Config::default());
 }
 
 #[test]
@@ -45,10 +45,8 @@ fn a_bare_time_is_a_duration() {
 
 #[test]
 fn uncommenting_the_sample_gives_the_defaults_except_for_examples() {
-    let examples = "name data listen advertise key bootstrap join mount mount_options allow_other \
-         run location bucket bucket_credentials restic_listen restic_certificate";
-    let is_example =
-        |line: &str| examples.split(' ').any(|name| line.starts_with(&format!("{name} ")));
+    let sample = sample();
+    let is_example = |line: &str| sample.contains(&format!("# Example value:\n#{line}\n"));
     let defaults = uncommented(|line| !is_example(line));
     assert!(defaults.lines().count() >= 9, "{defaults}");
     assert_eq!(from_text(&defaults).unwrap(), Config::default());
@@ -221,8 +219,9 @@ fn the_file_is_read_as_editors_save_it_and_has_a_limit() {
     let config = config.unwrap();
     assert_eq!((config.grace, config.max_file_size.0), (Span::secs(7 * 86_400), 8192));
     assert_eq!(config.join, ["a:1", "b:2"]);
-    assert!(from_text("n\0a\0m\0e\0").unwrap_err().contains("UTF-16"));
+    let wide = from_text(b"\xff\xfen\0a\0m\0e\0").unwrap_err();
+    assert!(wide.contains("keepfs.toml") && wide.contains("line 1 is not UTF-8"), "{wide}");
     let error = load(Some(Path::new("/dev/zero")), &[], Flags::default()).unwrap_err();
     assert!(error.contains("the limit is 1.0 MiB"), "{error}");
-    assert!(from_text(&"nonsense\n".repeat(1000)).unwrap_err().len() < 10_000);
+    assert!(from_text("nonsense\n".repeat(1000)).unwrap_err().len() < 10_000);
 }

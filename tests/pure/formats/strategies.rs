@@ -1,16 +1,16 @@
 //! Tests the syntax of strategy files and of a backup node's `strategy` file.
 
-use keepfs::backup::strategy::{Fault, Strategy, check_strategy, tasks};
+use keepfs::backup::strategy::{Fault, Strategy, check_strategy, parse_tasks};
 
 const CLEAN: &str = "path = /srv/my app\nexclude = *.tmp\nperiod = 1d at 02:00\nverify = yes\n";
 
 fn parse_file(text: &[u8]) -> Result<Strategy, Fault> {
     check_strategy("s", text)?;
-    Ok(tasks(b"s", &|_| Some(text.to_vec())).remove(0)?.strategy)
+    Ok(parse_tasks(b"s", &|_| Some(text.to_vec())).remove(0)?.strategy)
 }
 
 fn parse_node(text: &[u8]) -> Result<Strategy, Fault> {
-    let mut tasks = tasks(text, &|_| None);
+    let mut tasks = parse_tasks(text, &|_| None);
     assert_eq!(tasks.len(), 1, "{tasks:?}");
     Ok(tasks.remove(0)?.strategy)
 }
@@ -85,9 +85,9 @@ fn an_error_names_its_cause_briefly() {
         bom.iter().copied().chain(CLEAN.encode_utf16().flat_map(each)).collect()
     };
     for (text, line, cause) in [
-        (wide(b"\xff\xfe", u16::to_le_bytes), 1, "UTF-16"),
-        (wide(b"\xfe\xff", u16::to_be_bytes), 1, "UTF-16"),
-        (wide(b"", u16::to_le_bytes), 1, "UTF-16"),
+        (wide(b"\xff\xfe", u16::to_le_bytes), 1, "UTF-8"),
+        (wide(b"\xfe\xff", u16::to_be_bytes), 1, "UTF-8"),
+        (wide(b"", u16::to_le_bytes), 1, "UTF-8"),
         (b"\r\npath = /caf\xe9".to_vec(), 2, "UTF-8"),
         (b"path = /a\rpth = /b".to_vec(), 2, "no key \"pth\""),
         (b"path = /a\0".to_vec(), 1, "NUL"),

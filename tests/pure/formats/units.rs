@@ -2,7 +2,7 @@
 
 use jiff::Zoned;
 use jiff::civil::Time;
-use keepfs::backup::strategy::{Bandwidth, Keep, Period, tasks};
+use keepfs::backup::strategy::{Bandwidth, Keep, Period, parse_tasks};
 use keepfs::config::{Size, Span};
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn monday() -> Zoned {
 
 /// Returns a duration as a setting and as a strategy's `alarm`, which must agree.
 fn duration(text: &str) -> Result<Duration, String> {
-    let task = tasks(format!("stream alarm='{text}'").as_bytes(), &|_| None).remove(0);
+    let task = parse_tasks(format!("stream alarm='{text}'").as_bytes(), &|_| None).remove(0);
     let setting = text.parse::<Span>().map(|span| span.0);
     assert_eq!(task.ok().and_then(|task| task.strategy.alarm), setting.clone().ok(), "{text}");
     setting
@@ -54,6 +54,10 @@ fn released_spellings_keep_their_values() {
         [("0", 0), ("512", 512), ("64KiB", 64 << 10), ("1 MiB", 1 << 20), ("2GiB", 2 << 30)];
     for (text, bytes) in sizes {
         assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
+    }
+    for bytes in [18, 1536, 586 << 10, 50 << 30] {
+        let reported = bytesize::ByteSize(bytes).to_string();
+        assert_eq!(reported.parse(), Ok(Size(bytes)), "{reported}");
     }
     for (period, expected) in [
         ("30m", "01-01 14:30"),

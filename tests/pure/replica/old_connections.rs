@@ -2,7 +2,7 @@
 
 use super::commands::run;
 use super::world::World;
-use keepfs::replica::relay::Notice;
+use keepfs::replica::Notice;
 use keepfs::replica::{ClientId, Input};
 use keepfs::session::observer_name;
 use keepfs::tree::{

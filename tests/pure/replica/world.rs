@@ -2,7 +2,7 @@
 //! advances only when a test drives it.
 
 use super::disk::{Disk, Reader};
-use keepfs::replica::relay::Notice;
+use keepfs::replica::Notice;
 use keepfs::replica::*;
 use keepfs::session::Client;
 use keepfs::tree::{Command, LEVEL, Member, NameKey, Program, ReplicaId, Reply, Tree, TreeLimits};
@@ -82,7 +82,6 @@ fn config(id: u64, voters: Option<u64>) -> ReplicaConfig {
         session_timeout: 9 * SECOND,
         op_timeout: 10 * SECOND,
         visibility_timeout: SECOND / 5,
-        runs: Runs::usual(SECOND / 5),
         log: LogBounds { window_entries: 16, tail_entries: 8, ..LogBounds::default() },
         seed: id,
         with_session: false,
@@ -232,7 +231,7 @@ impl World {
         let now = self.moment(id);
         while let Some(node) = self.nodes.get_mut(&id)
             && let Some(replica) = &mut node.replica
-            && let Some(effects) = replica.ready(now, &())
+            && let Some(effects) = replica.ready(now)
         {
             self.execute(id, effects);
         }
@@ -318,7 +317,8 @@ impl World {
     fn apply(&mut self, id: u64, committed: Vec<Entry>) {
         let node = self.nodes.get_mut(&id).expect("running");
         let shown: Vec<String> = committed.iter().map(super::format::entry).collect();
-        let batch = node.replica.as_mut().expect("running").apply(&mut node.tree, committed);
+        let replica = node.replica.as_mut().expect("running");
+        let batch = replica.apply(&mut node.tree, committed, &|_, _| {});
         if self.trace && !shown.is_empty() {
             writeln!(self.out, "{id}: apply {} to {}", shown.join(" "), batch.last).unwrap();
         }

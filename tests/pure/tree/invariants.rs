@@ -191,7 +191,8 @@ fn a_duplicate_proposal_gets_the_cached_reply() {
         if matches!(proposal.command, Command::CloseSession) {
             assert_eq!(second.reply, Err(Refusal::SessionExpired));
         } else if tree.session(session).is_some() {
-            assert_eq!(second, Outcome { reply: first.reply.clone(), changes: Vec::new() });
+            assert_eq!(second.reply, first.reply);
+            assert_eq!(second.changes, []);
             assert_eq!(tree.answer(session, 1), Some(first.reply));
         }
     });

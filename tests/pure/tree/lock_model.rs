@@ -185,7 +185,7 @@ impl World {
             }
             Err(Refusal::WouldBlock) => assert!(blocked && !wait),
             Err(Refusal::Deadlock) => assert!(blocked && wait && queued.closes_cycle(now)),
-            Err(other) => panic!("{other:?}"),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -278,6 +278,11 @@ impl World {
     }
 }
 
+/// Returns the session, file, waiter and token of each grant.
+fn fields(grants: &[Grant]) -> Vec<(SessionId, Ino, u64, Zxid)> {
+    grants.iter().map(|grant| (grant.session, grant.ino, grant.waiter, grant.token)).collect()
+}
+
 #[test]
 fn ranges_agree_with_the_model() {
     seeds::each(0..25, |seed| {
@@ -327,8 +332,8 @@ fn two_upgraders_are_a_cycle_and_one_upgrader_is_not() {
     assert_eq!(request(5, 2, LockMode::Exclusive), Err(Refusal::Deadlock));
     let all = Span { start: 0, end: u64::MAX };
     let released = table.unlock(Ino(100), Owner { session, owner: 2 }, all, 6).unwrap();
-    let upgraded = Grant { session, ino: Ino(100), waiter: 4, token: 6 };
-    assert_eq!(released, [upgraded], "the upgrade passes the waiter that it blocks");
+    let upgraded = (session, Ino(100), 4, 6);
+    assert_eq!(fields(&released), [upgraded], "the upgrade passes the waiter that it blocks");
 }
 
 #[test]
@@ -371,8 +376,12 @@ fn tickets_hold_in_the_order_of_their_sequences() {
     let tickets: Vec<(Ino, u64)> =
         ended.tickets.iter().map(|ended| (ended.ticket, ended.sequence)).collect();
     assert_eq!(tickets, [(Ino(101), 1), (Ino(103), 3)]);
-    let granted = Grant { session: SessionId(3), ino: Ino(104), waiter: 4, token: 7 };
-    assert_eq!(ended.grants, [granted], "a ticket of the ended session must not be granted");
+    let granted = (SessionId(3), Ino(104), 4, 7);
+    assert_eq!(
+        fields(&ended.grants),
+        [granted],
+        "a ticket of the ended session must not be granted"
+    );
 
     assert_eq!(table.remove_ticket(Ino(104), 8), []);
     assert_eq!(add(&mut table, 106, 1, 9, false), Ok(LockGrant::Held { token: 9 }));

@@ -67,6 +67,7 @@ impl ContendedLock {
         match granted {
             LockGrant::Held { .. } => self.record_grant(now, session),
             LockGrant::Queued { waiter } => assert_eq!(waiter, now),
+            other => panic!("{other:?}"),
         }
     }
 

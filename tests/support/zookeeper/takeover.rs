@@ -29,7 +29,7 @@ impl Cluster {
         let config = quoted(&ensemble.config(member));
         let data = quoted(&cluster.replicas[0].data);
         let import =
-            format!("{} import zookeeper {config} --follow --data {data}", quoted(program));
+            format!("{} zookeeper import {config} --follow --data {data}", quoted(program));
         let imported = try_sh(&import, IMPORT_TIMEOUT);
         assert_eq!(imported.code, Some(0), "{}", imported.err);
 
@@ -48,12 +48,12 @@ impl Cluster {
         cluster
     }
 
-    /// Runs `keepfs cut-over` on replica `index`.
+    /// Runs `keepfs zookeeper cut-over` on replica `index`.
     pub fn cut_over(&self, index: usize, options: &str) -> ScriptResult {
         try_sh(&self.cut_over_command(index, options), WAIT_TIMEOUT)
     }
 
-    /// Starts `keepfs cut-over --wait` on replica `index`.
+    /// Starts `keepfs zookeeper cut-over --wait` on replica `index`.
     pub fn await_cut_over(&self, index: usize) -> CutOver {
         let output = self.dir.path().join("cut-over.log");
         let command = self.cut_over_command(index, "--wait");
@@ -63,11 +63,15 @@ impl Cluster {
 
     fn cut_over_command(&self, index: usize, options: &str) -> String {
         let replica = &self.replicas[index];
-        format!("{} cut-over --at {} {options}", quoted(&replica.program), quoted(&replica.data))
+        format!(
+            "{} zookeeper cut-over --at {} {options}",
+            quoted(&replica.program),
+            quoted(&replica.data)
+        )
     }
 }
 
-/// A running `keepfs cut-over --wait`. Dropping it kills it.
+/// A running `keepfs zookeeper cut-over --wait`. Dropping it kills it.
 pub struct CutOver {
     process: Background,
     output: PathBuf,

@@ -29,9 +29,9 @@ fn an_observer_runs_its_own_strategies() {
     runs.sh(CREATE_SPECIAL_FILES);
     sh("sleep 3; mkdir $g$w; echo increment path=$s period=1d > $g$w/strategy");
     runs.until(&on(&observer, "tail -1 $a$w/run | grep -x ok && grep -x 'host = g' $a$w/status"));
-    sh("echo increment > $g$w/run; grep -x 'read = 0 bytes' $a$w/run");
+    sh("echo increment > $g$w/run; grep -x 'read = 0 B' $a$w/run");
     sh("$k backup status own --at $a");
-    sh("echo more >> $s/sub/two; echo increment > $a$w/run; grep -x 'read = 9 bytes' $a$w/run");
+    sh("echo more >> $s/sub/two; echo increment > $a$w/run; grep -x 'read = 9 B' $a$w/run");
     sh(&format!(
         "{LIST}; $k backup restore own:$s $s.back --at $a; diff <(list $s) <(list $s.back)
          diff -r -x pipe $s $s.back"

@@ -187,11 +187,11 @@ fn a_due_job_runs_once_across_a_daemon_restart() {
     assert_eq!(runs.snapshots(), 2, "expected one scheduled and one requested snapshot");
     eventually("a job reads no unchanged file", SOON, || {
         runs.sh("echo auto > $b$n/run");
-        runs.value("run", "read").as_deref() == Some("0 bytes")
+        runs.value("run", "read").as_deref() == Some("0 B")
     });
     eventually("a job reads only the changed file", SOON, || {
         runs.sh("echo changed > $s/one; echo auto > $b$n/run");
-        runs.value("run", "read").as_deref() == Some("8 bytes")
+        runs.value("run", "read").as_deref() == Some("8 B")
     });
 
     // Another host takes over.
@@ -211,7 +211,7 @@ fn restic_restores_files_with_all_their_metadata() {
     runs.sh(CREATE_SPECIAL_FILES);
     runs.sh("ln -s $s $s.link; echo full path=$s.link > $a$n/strategy; echo full > $c$n/run");
     let data = runs.cluster.replicas[0].data.display();
-    let password = format!("{} backup password web --at $a", support::KEEPFS);
+    let password = format!("{} backup key password web --at $a", support::KEEPFS);
     let password = runs.sh(&password);
     runs.sh(&format!(
         "export RESTIC_PASSWORD={password}

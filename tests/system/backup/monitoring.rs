@@ -92,7 +92,7 @@ fn drills_read_samples_and_all_of_it_once_a_month() {
         drill(days);
         let negation = if is_whole { "" } else { "!" };
         runs.until(&format!(
-            "tail -n 1 $a$n/drill | grep -x ok && {negation} grep -x 'read = 70 MiB' $a$n/drill"
+            "tail -n 1 $a$n/drill | grep -x ok && {negation} grep -x 'read = 70.0 MiB' $a$n/drill"
         ));
         // Only a full read updates the verification time in the manifest.
         let verified = runs.sh(

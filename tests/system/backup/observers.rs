@@ -62,7 +62,9 @@ fn subcommands_work_without_a_mount_but_expose_no_key() {
         runs.sh(&remote(subcommand));
     }
     runs.sh("diff -r $s $s.back");
-    for subcommand in ["password web", "recovery-key web", "restic web", "rebuild-catalog"] {
+    for subcommand in
+        ["key password web", "key recovery-key web", "key restic web", "rebuild-catalog"]
+    {
         runs.fails(&remote(subcommand), "requires root on a replica's host");
     }
     runs.sh("mkdir $a$n.own; echo full path=$s key=host > $a$n.own/strategy");

@@ -11,9 +11,9 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(120);
 const STATUS: &str = "cat $b/backup/node/own/status";
 
-/// Runs a `keepfs backup` subcommand and returns its output.
+/// Runs a `keepfs backup key` subcommand and returns its output.
 fn keepfs(cluster: &Cluster, subcommand: &str) -> String {
-    let ran = cluster.try_sh(&format!("{KEEPFS} backup {subcommand} --at $a"), SOON);
+    let ran = cluster.try_sh(&format!("{KEEPFS} backup key {subcommand} --at $a"), SOON);
     assert_eq!(ran.code, Some(0), "{subcommand}: {ran:?}");
     ran.out.trim().to_owned()
 }
@@ -94,7 +94,8 @@ fn no_secret_is_in_logs_attributes_arguments_or_data_that_others_can_read() {
     );
     let recovery_key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&recovery_key, &secrets[0].1).unwrap();
-    let unlock = format!("{KEEPFS} backup unlock own --at $b < {}", quoted(recovery_key.path()));
+    let unlock =
+        format!("{KEEPFS} backup key unlock own --at $b < {}", quoted(recovery_key.path()));
     let restored = cluster.try_sh(&format!("{unlock} && {restore}"), SOON);
     assert_eq!(restored.code, Some(0), "{restored:?}");
     let one = dir.join("restored").join(dir.strip_prefix("/").unwrap()).join("files/one");

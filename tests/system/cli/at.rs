@@ -127,10 +127,10 @@ fn backup_subcommands_print_only_their_result_to_standard_output() {
     assert!(sh(&cluster, "$k backup hold db@latest --at $a").ends_with(" is held\n"));
 
     cluster.replicas[2].stop();
-    let rotated = try_sh(&cluster, "$k backup password db --rotate --at $a");
+    let rotated = try_sh(&cluster, "$k backup key password db --rotate --at $a");
     assert!(rotated.err.contains("does not open the copies on c yet"), "{rotated:?}");
-    assert_eq!(rotated.out, sh(&cluster, "$k backup password db --at $a"));
-    let printed = sh(&cluster, "$k backup password db --json --at $a");
+    assert_eq!(rotated.out, sh(&cluster, "$k backup key password db --at $a"));
+    let printed = sh(&cluster, "$k backup key password db --json --at $a");
     let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(printed, json!({"node": "db", "password": rotated.out.trim()}));
 }

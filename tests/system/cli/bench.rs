@@ -1,4 +1,4 @@
-//! Tests that `keepfs bench` and `keepfs doctor` work on any directory and leave nothing behind.
+//! Tests that `keepfs debug bench` and `keepfs doctor` work on any directory, and clean up.
 
 use crate::support::{KEEPFS, eventually, send};
 use std::fs;
@@ -11,7 +11,7 @@ fn bench_reports_latencies_as_a_table_and_as_json() {
     let dir = tempfile::tempdir().unwrap();
     let bench = |flags: &[&str]| {
         let mut command = Command::new(KEEPFS);
-        let output = command.arg("bench").args(flags).arg(dir.path()).output().unwrap();
+        let output = command.args(["debug", "bench"]).args(flags).arg(dir.path()).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         assert!(output.stderr.is_empty(), "progress was printed without a terminal");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "the benchmark left files behind");
@@ -50,7 +50,11 @@ fn bench_reports_latencies_as_a_table_and_as_json() {
 fn the_arguments_of_the_first_release_are_accepted() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut command = Command::new(KEEPFS);
-    command.args(["bench", "--quick", "--data-dir"]).args([disk.path(), dir.path(), dir.path()]);
+    command.args(["debug", "bench", "--quick", "--data-dir"]).args([
+        disk.path(),
+        dir.path(),
+        dir.path(),
+    ]);
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let table = String::from_utf8(output.stdout).unwrap();
@@ -64,7 +68,10 @@ fn the_arguments_of_the_first_release_are_accepted() {
 fn an_event_is_measured_against_its_write() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(KEEPFS);
-    command.args(["bench", "--each", "20ms", "--json", "--watch"]).arg(dir.path()).arg(dir.path());
+    command
+        .args(["debug", "bench", "--each", "20ms", "--json", "--watch"])
+        .arg(dir.path())
+        .arg(dir.path());
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let figures: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -122,7 +129,7 @@ fn an_interrupted_doctor_cleans_up() {
 fn an_interrupted_bench_cleans_up() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(KEEPFS);
-    command.args(["bench", "--each", "1h"]).arg(dir.path()).stdout(Stdio::piped());
+    command.args(["debug", "bench", "--each", "1h"]).arg(dir.path()).stdout(Stdio::piped());
     let child = command.spawn().unwrap();
     let entries = || fs::read_dir(dir.path()).unwrap().count();
     eventually("bench creates its working directory", Duration::from_secs(60), || entries() == 1);

@@ -14,4 +14,5 @@ mod service;
 mod startup_errors;
 mod times;
 mod undo;
+mod versions;
 mod warnings;

@@ -178,7 +178,7 @@ fn forced_recovery_keeps_all_data_of_the_last_replica() {
     let mut cluster = Cluster::start(3);
     cluster.sh("mkdir $a/d; for n in $(seq 50); do echo $n > $a/d/$n; done; cat $c/d/50");
     let data = cluster.replicas[2].data.clone();
-    let running = keepfs(&format!("inspect {}", data.display()));
+    let running = keepfs(&format!("debug inspect {}", data.display()));
     assert!(running.out.contains("is using it"), "{}", running.out);
     for index in 0..3 {
         cluster.replicas[index].kill();
@@ -186,7 +186,7 @@ fn forced_recovery_keeps_all_data_of_the_last_replica() {
     for index in 0..2 {
         wipe(&cluster.replicas[index].data);
     }
-    let report = keepfs(&format!("inspect --json {}", data.display()));
+    let report = keepfs(&format!("debug inspect --json {}", data.display()));
     let report: serde_json::Value = serde_json::from_str(&report.out).unwrap();
     assert_eq!((&report["name"], report["members"].as_array().unwrap().len()), (&"c".into(), 3));
     assert!(report["log"]["Ok"]["last"].as_u64().unwrap() > 50, "{report}");

@@ -144,7 +144,7 @@ fn a_renewed_fingerprint_survives_a_power_cut() {
         directory.settle().unwrap();
 
         // Any later sync, such as the log's, commits the rename too.
-        directory.stay().unwrap();
+        directory.settle().unwrap();
         File::open(&data).unwrap().sync_all().unwrap();
         disk.fail();
         drop(directory);
@@ -303,7 +303,7 @@ fn an_aged_cluster_survives_kills_of_all_and_its_last_replica_can_be_recovered()
     cluster.replicas.iter_mut().for_each(|replica| replica.kill());
     cluster.replicas.drain(..2);
     let data = quoted(&cluster.replicas[0].data);
-    let inspected = shell::sh(&format!("{KEEPFS} inspect --json {data}"));
+    let inspected = shell::sh(&format!("{KEEPFS} debug inspect --json {data}"));
     let inspected: serde_json::Value = serde_json::from_str(&inspected).unwrap();
     assert!(inspected["log"]["Ok"]["first"].as_u64() > Some(1), "{inspected}");
     shell::sh(&format!("{KEEPFS} recover --force --yes-lose-acknowledged-changes {data}"));
@@ -355,7 +355,7 @@ fn an_aged_replica_on_a_full_disk_needs_only_space() {
     let acknowledged: Vec<u8> = (0..100).take_while(write).collect();
     assert_asks_for_space(&mut cluster);
     // Opening the log frees the zeros at its end, which might be just enough for a start.
-    let inspected = shell::sh(&format!("{KEEPFS} inspect --json {data}"));
+    let inspected = shell::sh(&format!("{KEEPFS} debug inspect --json {data}"));
     assert!(!inspected.contains("damaged"), "{inspected}");
     fill();
     cluster.run(&[0]);

@@ -369,20 +369,22 @@ here, there, libc = sys.argv[1] + '/f', sys.argv[2] + '/f', ctypes.CDLL(None)
 os.mknod(here); looks, IN_OPEN = libc.inotify_init(), 0x20
 libc.inotify_add_watch(looks, b'/proc/%d/syscall' % os.getpid(), IN_OPEN)
 def looked(within): return bool(select.select([looks], [], [], within)[0] and os.read(looks, 4096))
-with open(here) as file: fcntl.flock(file, fcntl.LOCK_EX); print(looked(0))
+with open(here) as file: fcntl.flock(file, fcntl.LOCK_SH); print(looked(0))
 holder = open(there); fcntl.flock(holder, fcntl.LOCK_EX)
-def hand_over(): print(looked(5)); time.sleep(0.2); looked(0); holder.close()
+def hand_over():
+    while open(sys.argv[2] + '/.keepfs/locks').read().count('/f') < 2: time.sleep(0.02)
+    holder.close()
 threading.Thread(target=hand_over).start()
 with open(here) as file: fcntl.flock(file, fcntl.LOCK_SH); print(looked(0))
+with open(here) as file: fcntl.lockf(file, fcntl.LOCK_SH); print(looked(5))
 "#;
 
-/// **L1** Granting an `flock` does not inspect the process. An inspection is either unnecessary or
-/// done while the process waits.
+/// **L1** An `flock` does not inspect the process, whether it waits or not. An `fcntl` lock does.
 #[test]
 fn l1_granting_an_flock_does_not_inspect_its_process() {
     if !can_mount() || !has_programs(&["python3"]) {
         return;
     }
     let output = Cluster::start(2).sh(&format!("python3 - $a $b <<'END'{INSPECTION_PROBE}END"));
-    assert_eq!(output, "False\nTrue\nFalse");
+    assert_eq!(output, "False\nFalse\nTrue");
 }

@@ -102,11 +102,11 @@ fn every_alert_is_documented_and_passes_its_unit_test() {
 }
 
 #[test]
-fn a_replica_of_0_1_3_raises_the_alert_for_mixed_versions() {
-    if !can_mount() || !has_programs(&["curl", "prometheus"]) || !Release::V0_1_3.is_built() {
+fn a_replica_of_0_1_9_raises_the_alert_for_mixed_versions() {
+    if !can_mount() || !has_programs(&["curl", "prometheus"]) || !Release::V0_1_9.is_built() {
         return;
     }
-    let cluster = Release::V0_1_3.start_mixed(SHORT_ELECTION);
+    let cluster = Release::V0_1_9.start_mixed(SHORT_ELECTION);
 
     Prometheus::start(&cluster).wait_for_alert("KeepfsMixedVersions", "job='keepfs'");
 }

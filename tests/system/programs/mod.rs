@@ -5,7 +5,6 @@ use crate::support::cluster::{Cluster, quoted};
 use crate::support::needs::needs;
 use crate::support::zookeeper::has_kazoo;
 use crate::support::{KEEPFS, can_mount, has_linux, has_programs, seeds};
-use crate::system::releases::Release;
 use crate::system::restarts::run_on;
 use std::path::Path;
 
@@ -124,13 +123,5 @@ fn a_publication_spares_and_names_what_it_would_harm() {
 
 #[test]
 fn put_replaces_what_it_cannot_write() {
-    run("put", "PUT=keepfs");
-}
-
-/// The same table shows what that release did.
-#[test]
-fn put_of_0_1_5_did_no_more() {
-    if Release::V0_1_5.is_built() {
-        run("put", &format!("PUT={}", quoted(&Release::V0_1_5.program())));
-    }
+    run("put", "");
 }

@@ -1,5 +1,4 @@
-# `put` of the program $PUT, by a member of group 9, for each kind of file in each kind of directory.
-touch bin/put; mount --bind "$(command -v "$PUT")" bin/put
+# `keepfs put`, by a member of group 9, for each kind of file in each kind of directory.
 serve_zookeeper
 keepfs limits --at o.data --file-size 4MiB
 echo new >small; seq 170000 >large
@@ -8,7 +7,7 @@ declare -A files=([missing]='rm $f' [own]='chown 7 $f' [shared]='chmod 664 $f' [
     [linked]='chown 7 $f; ln $f $f.link' [locked]='chown 7 $f; exec 4<$f; flock 4'
     [dangling]='ln -sf nothing $f' [fifo]='rm $f; mkfifo $f')
 
-# Each row has a pattern of the files for which release 0.1.5 succeeded.
+# Each row has a pattern of the files for which it must succeed.
 while read -r directory expected prepare <&3; do
     d=h/$directory
     install -d -g 9 -m 2775 $d
@@ -23,15 +22,14 @@ while read -r directory expected prepare <&3; do
     for name in $names; do for input in small large; do
         f=$d/$name.$input
         [ $name != locked ] || eval "${files[$name]}"
-        if setpriv --reuid 7 --regid 7 --groups 9 put put $f <$input 2>error; then
+        if setpriv --reuid 7 --regid 7 --groups 9 keepfs put $f <$input 2>error; then
             cmp $input o/${f#h/}
-            [[ $PUT = keepfs || $name =~ $expected ]] || fail "the table lacks $f"
         else
             [[ ! $name =~ $expected ]] || fail "$(cat error)"
         fi
         exec 4<&-
     done; done
-    [ "$PUT" != keepfs ] || equal "$(find $d -name '.put*')" ''
+    equal "$(find $d -name '.put*')" ''
 done 3<<'END'
 team       .                         :
 atomic     .                         keepfs role $d --atomic
@@ -45,5 +43,5 @@ END
 
 for role in lock barrier; do
     mkdir h/$role.d; keepfs role h/$role.d $role
-    never put put h/$role.d/f <small
+    never keepfs put h/$role.d/f <small
 done

@@ -1,6 +1,6 @@
 //! Tests that this build opens archived data directories that earlier releases wrote.
 
-use super::assert_digests_agree;
+use super::{Release, assert_digests_agree};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
 use crate::support::needs::needs;
 use crate::support::shell::{self, ScriptResult};
@@ -8,6 +8,8 @@ use crate::support::zookeeper::has_kazoo;
 use crate::support::{
     KEEPFS, LIBFAKETIME, can_mount, detach, eventually, free_address, has_programs, is_root, key,
 };
+use keepfs::disk::DataDirectory;
+use keepfs::tree::LEVEL;
 use std::fs;
 use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt;
@@ -68,6 +70,14 @@ impl Archive {
         }
     }
 
+    /// Lets the replicas take their directories for the originals. A replica on a copy would wait
+    /// for both of its peers.
+    fn settle_directories(&self) {
+        for replica in &self.cluster.replicas {
+            DataDirectory::open(&replica.data).unwrap().settle().unwrap();
+        }
+    }
+
     /// Gives the spool of a's mount to the present mount point, by whose hash it is named.
     fn adopt_spool(&self) {
         let replica = &self.cluster.replicas[A];
@@ -101,6 +111,12 @@ impl Archive {
     fn start(&mut self, which: &[usize]) {
         self.cluster.run(which);
         self.cluster.wait_ready();
+    }
+
+    fn await_level(&self, index: usize) {
+        eventually("the replica has this build's feature level", SOON, || {
+            self.cluster.replicas[index].status().is_some_and(|status| status["level"] == LEVEL)
+        });
     }
 
     /// Asserts that the replica's mount has the same contents as it had under the release.
@@ -242,6 +258,7 @@ fn up_migrates_a_compacted_log_by_itself() {
         ADDRESSES[A]
     ));
     release.assert_intact(A);
+    release.await_level(A);
     release.cluster.sh(
         "cd $a/backup; cat node/db/{status,note}.format1 strategy/full/mine | grep -c mine | grep -x 3
          find $a/svc $a/lock/deploy -mindepth 1 | cmp - /dev/null
@@ -378,8 +395,28 @@ fn level_6c_opens_intact() {
 
     assert_has_atomic_directory(&release);
     assert_has_job_and_large_file(&release);
+    assert_combines_snapshots(&release);
+}
 
-    // Each snapshot of the `backup` directory has one file, and a restore combines them.
+#[test]
+fn level_6d_opens_intact() {
+    let Some(release) = assert_opens_with_znodes_and_history("level6d-cluster") else { return };
+
+    assert_has_atomic_directory(&release);
+    assert_has_job_and_large_file(&release);
+    assert_combines_snapshots(&release);
+
+    // One run under `keepfs backup store` is one snapshot.
+    let out = quoted(&release.cluster.dir.path().join("nightly"));
+    release.cluster.sh(&format!(
+        "jq -e .delivery.command $c/backup/node/nightly/snapshots/latest/manifest
+         {KEEPFS} backup restore nightly {out} --at $c
+         seq 5000 | cmp - {out}/dump; grep -x done {out}/log"
+    ));
+}
+
+/// Each snapshot of the `backup` directory has one file, and a restore combines them.
+fn assert_combines_snapshots(release: &Archive) {
     let out = quoted(&release.cluster.dir.path().join("combined"));
     release.cluster.sh(&format!(
         "cd $c/backup/node/steps/snapshots
@@ -387,6 +424,94 @@ fn level_6c_opens_intact() {
          {KEEPFS} backup restore steps {out} --at $c
          seq 3000 | cmp - {out}/first; seq 4000 | cmp - {out}/second"
     ));
+}
+
+/// U1, U4: each archive reaches level 6 without c, which catches up when it returns.
+#[test]
+fn every_archive_reaches_level_6_with_one_member_dead() {
+    if !can_run() {
+        return;
+    }
+
+    let files = fs::read_dir(RELEASES).unwrap().map(|file| file.unwrap().file_name());
+    let names = files.filter_map(|file| Some(file.to_str()?.strip_suffix(".tar.gz")?.to_owned()));
+    let clusters = Vec::from_iter(names.filter(|name| name.ends_with("-cluster")));
+    assert!(clusters.len() >= 9, "{clusters:?}");
+
+    for archive in clusters {
+        let mut release = Archive::unpack(&archive);
+        if !archive.starts_with("format1") {
+            release.use_archived_key();
+            release.settle_directories();
+        }
+
+        release.start(&[A, B]);
+        assert_catches_up(&mut release);
+    }
+}
+
+/// U4: 0.1.9 applies the entries that raise the level for a dead member, and can be that member. As
+/// the leader, it would wait for that member, so it must hand over.
+#[test]
+fn level_3_reaches_level_6_beside_0_1_9_with_one_member_dead() {
+    if !can_run() || !Release::V0_1_9.is_built() {
+        return;
+    }
+    let mut release = Archive::unpack("level3-cluster");
+    release.use_archived_key();
+    release.settle_directories();
+    for replica in &mut release.cluster.replicas {
+        replica.program = Release::V0_1_9.program();
+    }
+    release.start(&[A, B]);
+    eventually("b leads", SOON, || {
+        release.cluster.try_sh(&format!("{KEEPFS} member transfer b --at $b"), SOON);
+        release.cluster.leader(B) == B
+    });
+    assert_eq!(release.cluster.replicas[B].status().unwrap()["level"], 3);
+
+    // b has the longer log, so it leads again.
+    release.cluster.replicas[A].kill();
+    detach(&release.cluster.replicas[A].mount);
+    release.cluster.try_sh("timeout 1 touch $b/uncommitted", SOON);
+    release.cluster.replicas[A].program = KEEPFS.into();
+
+    release.start(&[A]);
+    assert_catches_up(&mut release);
+    let log = fs::read_to_string(release.cluster.replicas[A].log()).unwrap();
+    assert!(log.contains("does not reach the base level"), "{log}");
+}
+
+/// U4: a dead member keeps a cluster of 0.1.9 below level 6 until a replica is upgraded.
+#[test]
+fn a_lock_outlasts_the_upgrade_of_its_observer_below_level_6() {
+    if !can_run() || !has_programs(&["jq", "pkill"]) || !Release::V0_1_9.is_built() {
+        return;
+    }
+    let old = Release::V0_1_9.program();
+    let mut release = Archive::unpack("level5-cluster");
+    release.use_archived_key();
+    release.settle_directories();
+    for replica in &mut release.cluster.replicas {
+        replica.program = old.clone();
+    }
+    release.start(&[A, B]);
+
+    let directory = quoted(release.cluster.dir.path());
+    let script = include_str!("low_level_observer.sh");
+    release.cluster.sh(&format!("cd {directory}; OLD={} NEW={KEEPFS}\n{script}", quoted(&old)));
+}
+
+/// Asserts that a and b write at level 6, and that c then starts and gets the same state.
+fn assert_catches_up(release: &mut Archive) {
+    release.cluster.sh("echo later > $a/later");
+    assert_eq!(release.cluster.replicas[A].status().unwrap()["level"], LEVEL);
+    release.await_level(B);
+
+    release.start(&[C]);
+    release.await_level(C);
+    assert_eq!(fs::read_to_string(release.cluster.path(C, "later")).unwrap(), "later\n");
+    assert_digests_agree(&release.cluster);
 }
 
 fn assert_has_job_and_large_file(release: &Archive) {

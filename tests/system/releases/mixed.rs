@@ -1,4 +1,4 @@
-//! Tests of clusters that mix this build and an earlier release.
+//! Tests of clusters that mix this build and 0.1.9.
 
 use super::{Release, assert_digests_agree};
 use crate::support::cluster::{Cluster, LONG_TIMEOUTS, quoted};
@@ -11,7 +11,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(60);
-/// Old followers acknowledge early only after their mounts have been idle for 100 ms.
 const BURST: Duration = Duration::from_millis(400);
 const WRITES_MIN: usize = 200;
 
@@ -54,19 +53,10 @@ fn check_bursts(cluster: &Cluster, leader: usize, name: &str) {
     assert_eq!(term(), term_before, "there was an election");
 }
 
-/// Release 0.1.2 marks the appends of such a writer, and expects early acks.
-#[test]
-fn a_fast_writer_works_beside_0_1_2() {
-    check_fast_writer(Release::V0_1_2);
-}
-
-#[test]
-fn a_fast_writer_works_beside_0_1_3() {
-    check_fast_writer(Release::V0_1_3);
-}
-
 /// Runs one fast writer of one file on the leader's host, with each version as the leader.
-fn check_fast_writer(release: Release) {
+#[test]
+fn a_fast_writer_works_beside_0_1_9() {
+    let release = Release::V0_1_9;
     if !can_mount() || !release.is_built() {
         return;
     }
@@ -83,51 +73,9 @@ fn check_fast_writer(release: Release) {
     check_bursts(&cluster, old_leader, "old-leader-new-followers");
 }
 
-/// An idle follower of 0.1.7 that has acknowledged a write early reports it only with its next
-/// heartbeat, which comes every 100 ms.
 #[test]
-fn a_new_leader_does_not_wait_for_the_heartbeats_of_old_followers() {
-    const WRITES: u32 = 400;
-    const HEARTBEAT: Duration = Duration::from_millis(100);
-
-    let release = Release::V0_1_7;
-    if !can_mount() || !release.is_built() {
-        return;
-    }
-    let cluster = release.start_mixed(LONG_TIMEOUTS);
-    cluster.transfer_leadership(0);
-    let mut file = File::create(cluster.path(0, "file")).unwrap();
-
-    let start = Instant::now();
-    (0..WRITES).for_each(|_| file.write_all(b"x").unwrap());
-
-    assert!(start.elapsed() < HEARTBEAT * WRITES / 2, "{:?}", start.elapsed());
-    assert_eq!(fs::read(cluster.path(1, "file")).unwrap().len(), WRITES as usize);
-}
-
-#[test]
-fn an_upgrade_from_0_1_3_withdraws_all_client_addresses_at_its_end() {
-    let release = Release::V0_1_3;
-    if !can_mount() || !release.is_built() {
-        return;
-    }
-    let published = |cluster: &Cluster| {
-        let config = Client::connect(cluster.zookeeper(0)).sync().get("/zookeeper/config");
-        String::from_utf8(config).unwrap().matches(":participant;").count()
-    };
-    let mut cluster = release.start_mixed(LONG_TIMEOUTS);
-    eventually("the old replicas publish their addresses", SOON, || published(&cluster) == 2);
-
-    restart_as_this_build(&mut cluster, 1);
-    assert_eq!(published(&cluster), 2);
-
-    restart_as_this_build(&mut cluster, 2);
-    eventually("the addresses are withdrawn", SOON, || published(&cluster) == 0);
-}
-
-#[test]
-fn commands_of_level_3_mean_the_same_to_0_1_3() {
-    let release = Release::V0_1_3;
+fn commands_mean_the_same_to_0_1_9() {
+    let release = Release::V0_1_9;
     if !can_mount() || !release.is_built() {
         return;
     }
@@ -151,51 +99,14 @@ fn commands_of_level_3_mean_the_same_to_0_1_3() {
         }
     }
 
-    // Neither version's daemon issues a token that the older one would not restrict.
-    let refusals = ["$a", "$b"].map(|at| {
-        cluster.sh(&format!("if {KEEPFS} token --read-only --at {at} 2>&1; then false; fi"))
-    });
-    for reason in ["needs feature level 4", "may be another version"] {
-        assert!(refusals.iter().any(|it| it.contains(reason)), "{refusals:?}");
-    }
     assert_digests_agree(&cluster);
 }
 
+/// Restarts an observer and its replica with each pair of programs. The observer compares the
+/// replica's digest with the cache of either program.
 #[test]
-fn a_host_of_0_1_4_stops_if_its_token_reads_only_subtrees() {
-    let release = Release::V0_1_4;
-    if !can_mount() || !release.is_built() {
-        return;
-    }
-    let cluster = Cluster::start(1);
-    let old = quoted(&release.program());
-
-    let script = format!(
-        "mkdir $a/app && token=$({KEEPFS} token --at $a --read /app)
-        {old} mount --name old --state $a.state $token $a.old 2>&1"
-    );
-    let result = cluster.try_sh(&script, SOON);
-    assert!(result.code == Some(3) && result.out.contains("level"), "{}", result.out);
-}
-
-#[test]
-fn an_observer_continues_its_cache_beside_0_1_6() {
-    check_cached_observer(Release::V0_1_6);
-}
-
-#[test]
-fn an_observer_continues_its_cache_beside_0_1_7() {
-    check_cached_observer(Release::V0_1_7);
-}
-
-#[test]
-fn an_observer_continues_its_cache_beside_0_1_8() {
-    check_cached_observer(Release::V0_1_8);
-}
-
-/// Restarts an observer and its replica with each pair of programs. From 0.1.8 on, a replica sends
-/// a digest, and an observer compares that with the cache of either program.
-fn check_cached_observer(release: Release) {
+fn an_observer_continues_its_cache_beside_0_1_9() {
+    let release = Release::V0_1_9;
     if !can_mount() || !release.is_built() {
         return;
     }
@@ -220,9 +131,9 @@ fn check_cached_observer(release: Release) {
 }
 
 #[test]
-fn an_observer_copies_a_large_atomic_file_through_0_1_6() {
-    if can_mount() && Release::V0_1_6.is_built() {
-        assert!(copy_large_atomic_file(&Release::V0_1_6.start(LONG_TIMEOUTS)) > 1);
+fn an_observer_copies_a_large_atomic_file_through_0_1_9() {
+    if can_mount() && Release::V0_1_9.is_built() {
+        assert_eq!(copy_large_atomic_file(&Release::V0_1_9.start(LONG_TIMEOUTS)), 1);
     }
 }
 
@@ -234,11 +145,12 @@ fn an_observer_copies_a_large_atomic_file_in_one_write() {
 }
 
 /// Copies with one `copy_file_range`, on an observer of this build. Returns the number of writes
-/// that this took. Release 0.1.6 takes 4 MiB of proposals at once.
+/// that this took.
 fn copy_large_atomic_file(cluster: &Cluster) -> u64 {
     cluster.sh(&format!(
         "{KEEPFS} limits --at $a --file-size 16MiB; mkdir $a/whole; {KEEPFS} role $a/whole --atomic
-         seq 950000 > $a/whole/large; seq 2000000 > $a/longer"
+         seq 950000 > $a/whole/large
+         seq 2000000 | dd of=$a/longer bs=1M iflag=fullblock status=none"
     ));
     let observer = ObserverProcess::start(cluster, "observer", &[]);
 

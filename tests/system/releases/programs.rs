@@ -1,4 +1,4 @@
-//! The binaries of earlier releases, which `tests/set-up` builds.
+//! The binary of the last release, which `tests/set-up` builds.
 
 use crate::support::cluster::{Cluster, Settings};
 use crate::support::needs::needs;
@@ -16,13 +16,7 @@ pub struct Release {
 }
 
 impl Release {
-    pub const V0_1_2: Release = Release { commit: "2c98fab", reported_version: "0.1.0", level: 2 };
-    pub const V0_1_3: Release = Release { commit: "22364b9", reported_version: "0.1.0", level: 3 };
-    pub const V0_1_4: Release = Release { commit: "1101a77", reported_version: "0.1.4", level: 4 };
-    pub const V0_1_5: Release = Release { commit: "e9dd430", reported_version: "0.1.5", level: 5 };
-    pub const V0_1_6: Release = Release { commit: "dc5da5c", reported_version: "0.1.6", level: 6 };
-    pub const V0_1_7: Release = Release { commit: "eccd11f", reported_version: "0.1.7", level: 6 };
-    pub const V0_1_8: Release = Release { commit: "0a10c42", reported_version: "0.1.8", level: 6 };
+    pub const V0_1_9: Release = Release { commit: "148f23d", reported_version: "0.1.9", level: 6 };
 
     pub fn program(self) -> PathBuf {
         let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("releases");
@@ -32,12 +26,12 @@ impl Release {
     /// Returns whether the binary exists, and skips the test if it does not.
     pub fn is_built(self) -> bool {
         let program = self.program();
-        needs(&format!("{}, which `tests/run --long` builds", program.display()), program.exists())
+        needs(&format!("{}, which `tests/run --setup` builds", program.display()), program.exists())
     }
 
     /// Starts three replicas, and waits until they have proved to be this release.
     pub fn start(self, settings: Settings) -> Cluster {
-        let cluster = Cluster::start_as(&self.program(), 3, without_leases(settings));
+        let cluster = Cluster::start_as(&self.program(), 3, settings);
 
         let goal = format!("the members have the version and level of {}", self.commit);
         for replica in &cluster.replicas {
@@ -54,7 +48,7 @@ impl Release {
     /// Starts replica a as this build, and b and c as the release, with HTTP and ZooKeeper ports.
     pub fn start_mixed(self, settings: Settings) -> Cluster {
         let addresses = (0..3).map(|_| (free_address(), None)).collect();
-        let mut cluster = Cluster::prepare(&self.program(), addresses, without_leases(settings));
+        let mut cluster = Cluster::prepare(&self.program(), addresses, settings);
         cluster.replicas[0].program = KEEPFS.into();
         for replica in &mut cluster.replicas {
             replica.http = Some(free_address());
@@ -65,10 +59,4 @@ impl Release {
         cluster.wait_ready();
         cluster
     }
-}
-
-/// Releases before 0.1.5 have no read leases. Their mounts miss a write if a busy machine stalls
-/// them for longer than this timeout.
-fn without_leases(settings: Settings) -> Settings {
-    [settings, &[("KEEPFS_VISIBILITY_TIMEOUT", "1500ms")]].concat().leak()
 }

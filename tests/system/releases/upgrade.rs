@@ -121,77 +121,19 @@ fn assert_nothing_is_lost(cluster: &Cluster) {
 }
 
 #[test]
-fn a_rolling_upgrade_from_0_1_2_works() {
-    upgrade_new_cluster(Release::V0_1_2);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_2_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_2);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_3_works() {
-    upgrade_new_cluster(Release::V0_1_3);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_3_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_3);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_4_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_4);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_5_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_5);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_6_works() {
-    upgrade_new_cluster(Release::V0_1_6);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_6_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_6);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_7_works() {
-    upgrade_new_cluster(Release::V0_1_7);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_7_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_7);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_8_works() {
-    upgrade_new_cluster(Release::V0_1_8);
-}
-
-#[test]
-fn a_rolling_upgrade_from_0_1_8_works_on_an_aged_cluster() {
-    upgrade_aged_cluster(Release::V0_1_8);
-}
-
-fn upgrade_new_cluster(release: Release) {
-    if can_mount() && has_programs(&["flock", "jq"]) && release.is_built() {
-        let mut cluster = release.start(LONG_TIMEOUTS);
+fn a_rolling_upgrade_from_0_1_9_works() {
+    if can_mount() && has_programs(&["flock", "jq"]) && Release::V0_1_9.is_built() {
+        let mut cluster = Release::V0_1_9.start(LONG_TIMEOUTS);
         cluster.sh("touch $a/lck $a/log");
 
         upgrade(&mut cluster);
     }
 }
 
-fn upgrade_aged_cluster(release: Release) {
-    if can_mount() && has_programs(&["flock", "jq"]) && release.is_built() {
-        let mut cluster = release.start(AGING);
+#[test]
+fn a_rolling_upgrade_from_0_1_9_works_on_an_aged_cluster() {
+    if can_mount() && has_programs(&["flock", "jq"]) && Release::V0_1_9.is_built() {
+        let mut cluster = Release::V0_1_9.start(AGING);
         cluster.sh("touch $a/lck $a/log");
         let aged = age(&mut cluster);
 

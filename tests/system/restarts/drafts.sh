@@ -10,6 +10,13 @@ while :; do bash -c "$(<asked)" >answered 2>&1 || :; done &
 outside() { echo "$*" >asked; cat answered; }
 both() { equal "$(outside cat "h/d/$1"),$(outside cat "o/d/$1")" "$2,$2"; }
 
+# A file that was opened before its directory became atomic is still written in place.
+mkdir h/d/plain/turned
+exec 3>h/d/plain/turned/f; echo early >&3
+keepfs role h/d/plain/turned --atomic
+echo late >&3; both plain/turned/f $'early\nlate'
+exec 3>&-
+
 # One change, in the same inode. The later close wins.
 echo old >h/d/f
 ln h/d/f h/d/link

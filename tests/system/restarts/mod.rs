@@ -25,14 +25,15 @@ fn script(name: &str) -> String {
 
 /// Runs a scenario on a replica, and then on an observer. CI runs it on one of them.
 fn run(scenario: &str) {
-    run_from(None, scenario);
+    run_on(&["replica", "observer"], scenario, &String::new);
 }
 
-/// Like [`run`]. With a `release`, the first restart is an upgrade from it.
-fn run_from(release: Option<Release>, scenario: &str) {
-    let release =
-        || format!("RELEASE={}", quoted(&release.map(Release::program).unwrap_or_default()));
-    run_on(&["replica", "observer"], scenario, &release);
+/// Like [`run`], but the first restart is an upgrade from `release`.
+fn run_from(release: Release, scenario: &str) {
+    if release.is_built() {
+        let variables = || format!("RELEASE={}", quoted(&release.program()));
+        run_on(&["replica", "observer"], scenario, &variables);
+    }
 }
 
 /// Runs a scenario with each of these kinds of host `h`. `variables` returns assignments for it.
@@ -99,55 +100,43 @@ fn locks_queues_entries_and_jobs_carry_on() {
 
 /// K1, K2, U4.
 #[test]
-fn a_mount_of_0_1_4_is_upgraded_with_its_files_and_locks() {
-    if Release::V0_1_4.is_built() {
-        run_from(Some(Release::V0_1_4), "files");
-        run_from(Some(Release::V0_1_4), "locks");
+fn a_mount_of_0_1_9_is_upgraded_with_its_files_locks_and_drafts() {
+    for scenario in ["files", "locks", "draft_upgrade"] {
+        run_from(Release::V0_1_9, scenario);
     }
 }
 
-/// K1, K2, U4.
+/// K1, U4.
 #[test]
-fn a_mount_of_0_1_5_is_upgraded_with_its_files_and_locks() {
-    if Release::V0_1_5.is_built() {
-        run_from(Some(Release::V0_1_5), "files");
-        run_from(Some(Release::V0_1_5), "locks");
-    }
+fn a_connection_passes_to_0_1_9_and_back_whichever_has_mounted_it() {
+    run_from(Release::V0_1_9, "connection");
 }
 
-/// K1, K2, U4.
+/// K5, U4.
 #[test]
-fn a_mount_of_0_1_6_is_upgraded_with_its_files_locks_and_drafts() {
-    upgrade_files_locks_and_drafts(Release::V0_1_6);
-}
-
-/// K1, K2, U4.
-#[test]
-fn a_mount_of_0_1_7_is_upgraded_with_its_files_locks_and_drafts() {
-    upgrade_files_locks_and_drafts(Release::V0_1_7);
-}
-
-/// K1, K2, U4.
-#[test]
-fn a_mount_of_0_1_8_is_upgraded_with_its_files_locks_and_drafts() {
-    upgrade_files_locks_and_drafts(Release::V0_1_8);
-}
-
-fn upgrade_files_locks_and_drafts(release: Release) {
-    if release.is_built() {
-        for scenario in ["files", "locks", "draft_upgrade"] {
-            run_from(Some(release), scenario);
-        }
-    }
+fn a_crashed_mount_of_0_1_9_is_upgraded_with_its_readers_and_locks() {
+    run_from(Release::V0_1_9, "crash_upgrade");
 }
 
 /// K2, P7, P8, U4.
 #[test]
-fn a_scoped_observer_of_0_1_5_is_upgraded_under_a_lock() {
-    if Release::V0_1_5.is_built() {
-        let release = || format!("RELEASE={}", quoted(&Release::V0_1_5.program()));
+fn a_scoped_observer_of_0_1_9_is_upgraded_under_a_lock() {
+    if Release::V0_1_9.is_built() {
+        let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
         run_on(&["observer"], "scoped_upgrade", &release);
     }
+}
+
+/// U4.
+#[test]
+fn a_mount_of_an_older_release_is_refused_and_left_as_it_is() {
+    run("too_old");
+}
+
+/// K1, K5.
+#[test]
+fn a_mount_that_has_never_had_a_session_is_taken_over() {
+    run("sessionless");
 }
 
 /// F2.
@@ -207,18 +196,8 @@ fn without_a_daemon_only_the_root_is_answered_for() {
 
 /// K1, K9, U4.
 #[test]
-fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_7() {
-    if Release::V0_1_7.is_built() {
-        run_from(Some(Release::V0_1_7), "root_rollback");
-    }
-}
-
-/// K1, K9, U4.
-#[test]
-fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_8() {
-    if Release::V0_1_8.is_built() {
-        run_from(Some(Release::V0_1_8), "root_rollback");
-    }
+fn a_keeper_that_answers_for_the_root_hands_over_to_0_1_9() {
+    run_from(Release::V0_1_9, "root_rollback");
 }
 
 /// L13.

@@ -1,9 +1,7 @@
 //! Tests that each report names a problem's cause, and that the printed remedy ends it.
 
 use super::run_on;
-use crate::support::cluster::quoted;
 use crate::support::has_programs;
-use crate::system::releases::Release;
 
 #[test]
 fn a_missing_replica_is_a_problem_until_its_successor_votes() {
@@ -51,14 +49,6 @@ fn a_lost_backup_is_critical_on_a_scoped_host() {
 #[test]
 fn the_records_of_a_node_respect_its_privacy_and_outlast_its_quota() {
     run_on(&["observer"], "scoped_records", &|| "KEEPFS_GRACE=1m".into());
-}
-
-#[test]
-fn a_scoped_host_finds_a_loss_under_a_coordinator_of_0_1_7() {
-    let release = || format!("KEEPFS_GRACE=1m OLD={}", quoted(&Release::V0_1_7.program()));
-    if Release::V0_1_7.is_built() {
-        run_on(&["replica"], "scoped_losses_old", &release);
-    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ rotate() {
 }
 # Starts observer $1 with the arguments that name its cluster.
 observe() {
-    "${RELEASE:-keepfs}" mount --name "$1" --state "$1.data" "${@:2}" "$work/$1" >>"$1.log" 2>&1 &
+    keepfs mount --name "$1" --state "$1.data" "${@:2}" "$work/$1" >>"$1.log" 2>&1 &
     pid[$1]=$!
     soon grep -E "\"pid\": *${pid[$1]}," "$1/.keepfs/status.json"
 }

@@ -1,6 +1,6 @@
 //! Tests that nobody reads half a file.
 
-use super::{Release, quoted, run, run_on};
+use super::{run, run_on};
 use crate::support::has_programs;
 
 fn can_run() -> bool {
@@ -58,15 +58,6 @@ fn a_directory_is_published_in_one_change() {
 #[test]
 fn saving_a_znode_changes_only_its_data() {
     run_one("observer", "znodes");
-}
-
-/// F12, U4.
-#[test]
-fn a_directory_becomes_atomic_only_after_the_last_upgrade() {
-    if Release::V0_1_5.is_built() {
-        let release = || format!("RELEASE={}", quoted(&Release::V0_1_5.program()));
-        run_on(&["replica"], "atomic_upgrade", &release);
-    }
 }
 
 /// K1, F12, F15, F19.

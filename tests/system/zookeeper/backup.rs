@@ -13,7 +13,7 @@ const TASKS: &str = "/backup/node/app/strategy";
 
 /// Creates the backup node `app`, and returns its credentials.
 fn register(cluster: &Cluster) -> String {
-    cluster.sh(&format!("mkdir $a/backup/node/app; {KEEPFS} backup login app --at $a"))
+    cluster.sh(&format!("mkdir $a/backup/node/app; {KEEPFS} backup key login app --at $a"))
 }
 
 fn log_in(cluster: &Cluster, credentials: &str) -> Client {
@@ -84,7 +84,7 @@ fn a_login_reaches_only_its_own_node_until_it_is_revoked() {
     cluster.sh("seq 300000 > $a/backup/node/app/backup");
     assert_eq!(client.call(Request::get(STREAM)), Err(Code(-125)), "QuotaExceeded");
 
-    cluster.sh(&format!("{KEEPFS} backup password app --rotate --at $a"));
+    cluster.sh(&format!("{KEEPFS} backup key password app --rotate --at $a"));
     assert_eq!(client.call(Request::set(STREAM, b"three")), Err(Code::NO_AUTH));
 }
 

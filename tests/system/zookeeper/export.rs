@@ -1,4 +1,4 @@
-//! `keepfs export zookeeper`, and Debian's ZooKeeper on what it wrote.
+//! `keepfs zookeeper export`, and Debian's ZooKeeper on what it wrote.
 
 use super::import::load::{Listing, assert_same, listing, random_request};
 use crate::support::cluster::{Cluster, Settings, quoted};
@@ -27,7 +27,7 @@ const QUOTA_STATS: &str = "/zookeeper/quota/a/zookeeper_stats";
 /// Exports `source`, which is a data directory, with the option `--at` or `--data`.
 fn try_export(option: &str, source: &Path, target: &Path) -> ScriptResult {
     let arguments = format!("{} {option} {}", quoted(target), quoted(source));
-    try_sh(&format!("{KEEPFS} export zookeeper {arguments}"), WAIT_TIMEOUT)
+    try_sh(&format!("{KEEPFS} zookeeper export {arguments}"), WAIT_TIMEOUT)
 }
 
 /// Returns all that a successful export prints.
@@ -159,7 +159,7 @@ fn a_session_moves_to_keepfs_and_back_to_an_ensemble() {
     let data = dir.path().join("data");
     let [config, target] = [&zookeeper.config(0), &data].map(|path| quoted(path));
     let settings = dir.path().join("keepfs.toml");
-    fs::write(&settings, sh(&format!("{KEEPFS} import zookeeper {config} --data {target}")))
+    fs::write(&settings, sh(&format!("{KEEPFS} zookeeper import {config} --data {target}")))
         .unwrap();
 
     let address = free_address();

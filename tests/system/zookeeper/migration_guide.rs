@@ -40,7 +40,7 @@ fn steps(heading: &str) -> Vec<Step> {
 /// ZooKeeper's hosts.
 struct Site {
     replicas: Vec<Option<Server>>,
-    /// The running `keepfs cut-over`.
+    /// The running `keepfs zookeeper cut-over`.
     cut_over: Option<Background>,
     ensemble: Ensemble,
     /// The port that stands for 7411, 7412 and so on.
@@ -201,7 +201,7 @@ impl Site {
         });
     }
 
-    /// Waits until the last line of `keepfs cut-over` is the shown one.
+    /// Waits until the last line of `keepfs zookeeper cut-over` is the shown one.
     fn wait_for_cut_over(&self, shown: &str) {
         eventually(&format!("cut-over says {shown}"), WAIT_TIMEOUT, || {
             let output = fs::read_to_string(self.path(0, "cut-over.log")).unwrap_or_default();

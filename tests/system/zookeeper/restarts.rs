@@ -1,11 +1,8 @@
-//! Restarts from a Raft snapshot, and the rolling upgrade that opens the listener.
+//! Restarts from a Raft snapshot.
 
-use crate::support::aging::AGING;
-use crate::support::cluster::{Cluster, Replica};
+use crate::support::cluster::Replica;
 use crate::support::zookeeper::*;
-use crate::support::{KEEPFS, can_mount, eventually, free_address};
-use crate::system::releases::Release;
-use std::time::Duration;
+use crate::support::{can_mount, eventually};
 
 fn has_snapshot_after(replica: &Replica, zxid: i64) -> bool {
     let files = std::fs::read_dir(replica.data.join("snapshots")).unwrap().flatten();
@@ -59,39 +56,4 @@ fn znodes_and_sessions_survive_a_restart_from_a_snapshot() {
     assert_eq!(client.create("/app/", b"", Mode::Sequential), "/app/0000000004");
     client.call(Request::CloseSession).unwrap();
     assert_eq!(Client::connect(cluster.zookeeper(0)).stat("/app/ephemeral"), None);
-}
-
-#[test]
-fn the_listener_serves_once_the_last_replica_is_upgraded() {
-    if !can_mount() || !Release::V0_1_2.is_built() {
-        return;
-    }
-    let mut cluster = Release::V0_1_2.start(AGING);
-    cluster.sh("echo old > $a/file");
-    let upgrade = |cluster: &mut Cluster, index: usize| {
-        let replica = &mut cluster.replicas[index];
-        assert_eq!(replica.stop(), Some(0));
-        (replica.program, replica.zookeeper) = (KEEPFS.into(), Some(free_address()));
-        cluster.run(&[index]);
-        cluster.wait_ready();
-    };
-    upgrade(&mut cluster, 0);
-    upgrade(&mut cluster, 1);
-    cluster.transfer_leadership(0);
-    eventually("the leader knows that two members are upgraded", Duration::from_secs(60), || {
-        let status = cluster.replicas[0].status().unwrap_or_default();
-        (0..2).all(|member| status["members"][member]["level"] == keepfs::tree::LEVEL)
-    });
-    // A raise of the feature level would precede this write in the log.
-    cluster.sh("touch $a/barrier; sync $a $b");
-    for address in cluster.zookeepers() {
-        assert!(Client::try_connect(&address, &Handshake::default()).is_err());
-    }
-    cluster.sh("echo mixed >> $c/file; test ! -e $c/zk");
-
-    upgrade(&mut cluster, 2);
-    for address in cluster.zookeepers() {
-        Client::connect(&address).create("/new-", b"new\n", Mode::Sequential);
-    }
-    assert_eq!(cluster.sh("sync $c/file; cat $c/file $c/zk/new-*"), "old\nmixed\nnew\nnew\nnew");
 }

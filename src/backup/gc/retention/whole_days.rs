@@ -6,7 +6,7 @@
 use crate::backup::model::delivery::WINDOW;
 use crate::backup::model::rank::Rank;
 use crate::backup::model::shrinkage::has_shrunk;
-use crate::cluster::delivered_files::{DeliveredFiles, SeenNames};
+use crate::backup_api::delivered_files::{DeliveredFiles, SeenNames};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,6 @@ use crate::backup::model::credentials::Credentials;
 use crate::backup::model::delivery::examples::Example;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::stored_text::{ACCEPTED, ResticOrigin};
-use crate::backup::model::writer::Attribution;
 use crate::backup::strategy::RESTIC;
 use crate::backup::tests::{FixedCatalog, credentials, repositories};
 use crate::tree::TREE_NODE;
@@ -160,21 +159,20 @@ impl Upload {
             repository: repository.clone(),
         });
 
-        let facts = admit(catalog, &mut manifest, found).unwrap();
+        admit(catalog, &mut manifest, found).unwrap();
         if is_accepted {
             manifest.state = State::Complete;
             manifest.reason = None;
             manifest.warning = Some(ACCEPTED.to_owned());
         }
 
-        catalog.manifests.push(Attribution::default().to_json(&manifest, facts.clone()));
-        Admitted { manifest, facts, listings: holder.listings.load(Ordering::Relaxed) }
+        catalog.manifests.push(manifest.to_json());
+        Admitted { manifest, listings: holder.listings.load(Ordering::Relaxed) }
     }
 }
 
 struct Admitted {
     manifest: Manifest,
-    facts: Option<DeliveryFacts>,
     /// The number of snapshots whose files the gate has asked for.
     listings: usize,
 }
@@ -208,7 +206,7 @@ impl Admitted {
             _ => Flaw,
         }];
         signs.extend(manifest.is_incremental_stream().then_some(Increment));
-        signs.extend(self.facts.as_ref().is_some_and(|it| it.is_early).then_some(Early));
+        signs.extend(manifest.delivery.as_ref().is_some_and(|it| it.is_early).then_some(Early));
 
         for (sign, phrase) in PHRASES {
             signs.extend((reason.contains(phrase) || warning.contains(phrase)).then_some(sign));

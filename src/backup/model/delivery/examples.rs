@@ -2,7 +2,7 @@
 
 use super::{Delivery, DeliveryFacts};
 use crate::backup::model::manifest::{Kind, Manifest, State, timestamp};
-use crate::cluster::delivered_files::{CommandHash, DeliveredFile, DeliveredFiles, NameHash};
+use crate::backup_api::delivered_files::{CommandHash, DeliveredFile, DeliveredFiles, NameHash};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
@@ -55,7 +55,7 @@ impl Example {
         let alone = DeliveryFacts::alone(self.files.clone());
         let facts = (!self.is_old).then_some(DeliveryFacts { is_early: self.is_early, ..alone });
         let finished = self.manifest.finished_at().unwrap();
-        Delivery { manifest: self.manifest.clone(), finished, facts }
+        Delivery { manifest: Manifest { delivery: facts, ..self.manifest.clone() }, finished }
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::{ANCESTOR_MODE, EntryKind, StoredEntry};
-use crate::cluster::snapshots::SnapshotEntry;
+use crate::backup_api::snapshots::SnapshotEntry;
 use crate::tree::Kind;
 use std::sync::LazyLock;
 

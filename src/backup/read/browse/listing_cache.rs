@@ -1,98 +1,144 @@
-//! An LRU cache of directory listings. Directories are content-addressed, so snapshots share the
-//! listing of an unchanged one.
+//! A cache of directory listings. Directories are content-addressed, so snapshots share the listing
+//! of an unchanged one.
 
-use crate::cluster::snapshots::{DirectoryId, Listing, Snapshot};
+use crate::backup_api::snapshots::{DirectoryId, Listing, Snapshot};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
 
-/// The maximum number of entries in all listings, at about 300 bytes each. The newest listing is
-/// cached even if it is larger.
-const ENTRIES_MAX: usize = 1 << 16;
+/// The maximum number of entries in all listings, at about 300 bytes each.
+const ENTRIES_MAX: u64 = 1 << 16;
+/// The most that a listing counts for. The cache would refuse one that is about its own size, and
+/// each lookup in that directory would read it again. Only one listing of this weight fits.
+const WEIGHT_MAX: u64 = ENTRIES_MAX / 4 * 3;
+/// The expected number of listings, from which the cache derives how many evictions it remembers.
+const LISTINGS_EXPECTED: usize = 4096;
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, Hash)]
 enum Key {
-    Top(Snapshot),
+    Top { node: String, manifest: String },
     Directory(DirectoryId),
 }
 
-#[derive(Default)]
-pub struct ListingCache(Mutex<Table>);
+/// Weighs a listing by its entries. An empty listing counts as one.
+struct Entries;
 
-#[derive(Default)]
-struct Table {
-    /// Each listing, with the value of `clock` at its last use.
-    listings: BTreeMap<Key, (Listing, u64)>,
-    entries: usize,
-    clock: u64,
+impl Weighter<Key, Listing> for Entries {
+    fn weight(&self, _: &Key, listing: &Listing) -> u64 {
+        WEIGHT_MAX.min(listing.len() as u64 + 1)
+    }
+}
+
+/// The concurrent cache is not used, because it limits a listing to the size of one shard.
+pub struct ListingCache(Mutex<Cache<Key, Listing, Entries>>);
+
+impl Default for ListingCache {
+    fn default() -> ListingCache {
+        ListingCache(Mutex::new(Cache::with_weighter(LISTINGS_EXPECTED, ENTRIES_MAX, Entries)))
+    }
 }
 
 impl ListingCache {
     pub fn get(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>) -> Option<Listing> {
-        let mut table = self.0.lock();
-        table.clock += 1;
-        let now = table.clock;
-        let (listing, used) = table.listings.get_mut(&key(snapshot, directory))?;
-        *used = now;
-        Some(listing.clone())
+        self.0.lock().get(&key(snapshot, directory)).cloned()
     }
 
     pub fn insert(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>, listing: &Listing) {
-        let mut table = self.0.lock();
-        if table.entries + weight(listing) > ENTRIES_MAX {
-            table.evict();
-        }
-        table.clock += 1;
-        let new = (listing.clone(), table.clock);
-        table.entries += weight(listing);
-        if let Some((old, _)) = table.listings.insert(key(snapshot, directory), new) {
-            table.entries -= weight(&old);
-        }
+        self.0.lock().insert(key(snapshot, directory), listing.clone());
     }
 
     pub fn clear(&self) {
-        *self.0.lock() = Table::default();
+        self.0.lock().clear();
     }
 }
 
-impl Table {
-    /// Evicts the least recently used half of the listings.
-    fn evict(&mut self) {
-        let mut uses: Vec<u64> = self.listings.values().map(|(_, used)| *used).collect();
-        uses.sort_unstable();
-        let Some(half) = uses.get(uses.len() / 2).copied() else { return };
-        self.listings.retain(|_, (_, used)| *used > half);
-        self.entries = self.listings.values().map(|(listing, _)| weight(listing)).sum();
+fn key(Snapshot { node, manifest }: &Snapshot, directory: Option<&DirectoryId>) -> Key {
+    match directory {
+        Some(id) => Key::Directory(*id),
+        None => Key::Top { node: node.clone(), manifest: manifest.clone() },
     }
-}
-
-fn key(snapshot: &Snapshot, directory: Option<&DirectoryId>) -> Key {
-    directory.map_or_else(|| Key::Top(snapshot.clone()), |id| Key::Directory(*id))
-}
-
-/// Returns a listing's cost in entries. An empty listing counts as one.
-fn weight(listing: &Listing) -> usize {
-    listing.len() + 1
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup_api::snapshots::SnapshotEntry;
+
+    fn snapshot() -> Snapshot {
+        Snapshot { node: "web1".into(), manifest: "one".into() }
+    }
+
+    fn id(number: u64) -> DirectoryId {
+        let mut id = [0; 32];
+        id[..8].copy_from_slice(&number.to_le_bytes());
+        id
+    }
+
+    fn listing(entries: u64) -> Listing {
+        // Zeros decode as an entry without a name or content.
+        let decoded = bincode::decode_from_slice(&[0; 32], bincode::config::standard());
+        let entry: SnapshotEntry = decoded.unwrap().0;
+        vec![entry; entries as usize].into()
+    }
 
     #[test]
     fn keeps_recent_listings_within_the_limit() {
-        let snapshot = Snapshot { node: "web1".into(), manifest: "one".into() };
+        let snapshot = snapshot();
         let listings = ListingCache::default();
-        let empty = Listing::from(Vec::new());
+        let empty = listing(0);
+
         listings.insert(&snapshot, None, &empty);
-        for number in 0..3 * ENTRIES_MAX as u64 {
-            let mut id = [0; 32];
-            id[..8].copy_from_slice(&number.to_le_bytes());
-            listings.insert(&snapshot, Some(&id), &empty);
-            assert!(listings.get(&snapshot, Some(&id)).is_some());
+        for number in 0..3 * ENTRIES_MAX {
+            listings.insert(&snapshot, Some(&id(number)), &empty);
+            assert!(listings.get(&snapshot, Some(&id(number))).is_some());
             assert!(listings.get(&snapshot, None).is_some(), "{number}");
         }
-        assert!(listings.0.lock().listings.len() <= ENTRIES_MAX);
+        assert!(listings.0.lock().len() as u64 <= ENTRIES_MAX);
+
         listings.clear();
         assert!(listings.get(&snapshot, None).is_none());
+    }
+
+    #[test]
+    fn a_listing_larger_than_the_cache_is_read_once_while_its_subdirectories_are_walked() {
+        let snapshot = snapshot();
+        let large = listing(ENTRIES_MAX + 1);
+        let small = listing(9);
+
+        for (situation, earlier) in [("the cache is empty", 0), ("it is full", ENTRIES_MAX / 5)] {
+            let listings = ListingCache::default();
+            let read = |directory: Option<&DirectoryId>, listing| {
+                let is_missing = listings.get(&snapshot, directory).is_none();
+                if is_missing {
+                    listings.insert(&snapshot, directory, listing);
+                }
+                is_missing
+            };
+            for number in (0..earlier).flat_map(|number| [number; 2]) {
+                read(Some(&id(number)), &small);
+            }
+
+            // A walk looks a subdirectory up in its parent, and then lists and searches it.
+            let mut reads = u64::from(read(None, &large));
+            for number in earlier..earlier + ENTRIES_MAX {
+                reads += u64::from(read(None, &large));
+                read(Some(&id(number)), &small);
+                read(Some(&id(number)), &small);
+            }
+            assert_eq!(reads, 1, "{situation}");
+        }
+    }
+
+    #[test]
+    fn only_one_listing_larger_than_the_cache_is_kept() {
+        let snapshot = snapshot();
+        let listings = ListingCache::default();
+        let large = listing(ENTRIES_MAX + 1);
+
+        for number in 0..3 {
+            listings.insert(&snapshot, Some(&id(number)), &large);
+            assert!(listings.get(&snapshot, Some(&id(number))).is_some());
+            assert_eq!(listings.0.lock().len(), 1);
+        }
     }
 }

@@ -16,10 +16,10 @@ use crate::backup::file_id::FileId;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repositories;
-use crate::cluster::snapshots::{
+use crate::backup_api::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
-use crate::cluster::streams::StreamSource;
+use crate::backup_api::streams::StreamSource;
 use crate::error::Error;
 pub(crate) use entry::file_type;
 use file_reader::SnapshotFileReader;

@@ -4,7 +4,7 @@ use crate::backup::engine::FILES;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restore::OpenedTarget;
 use crate::backup::shell::{kill, shell, wait_for_exit, wait_until_ready};
-use crate::cluster::streams::describe_failure;
+use crate::backup_api::streams::describe_failure;
 use crate::error::Error;
 use crate::util::threads;
 use rustix::event::PollFlags;

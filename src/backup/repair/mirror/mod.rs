@@ -305,7 +305,7 @@ impl Mirror {
         last.objects = objects;
         self.overview.set_unknown_in_bucket(node, unknown);
 
-        // Replicas of 0.1.7 and earlier take over only from one that reports a problem.
+        // A peer whose own copy is not whole takes over only from one that reports a problem.
         if local.full && local.snapshot.is_none() && !self.overview.lacking(node).is_empty() {
             let me = self.peers.me().name;
             return Err(Error::Backup(format!("{me} has no room for the snapshots to upload")));

@@ -17,12 +17,11 @@ use crate::backup::engine::Engine;
 use crate::backup::error::error_text;
 use crate::backup::file_id::{FileId, RepositoryFile};
 use crate::backup::gc::mark_bad::record_loss;
-use crate::backup::model::extra_fields::ExtraFields;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::transfer::peers::{Peer, PeerRequest, Peers};
-use crate::cluster::snapshots::time_of;
+use crate::backup_api::snapshots::time_of;
 use crate::error::Error;
 use crate::tree::TREE_NODE;
 use serde::{Deserialize, Serialize};
@@ -60,8 +59,6 @@ pub struct FoundRepository {
     pub(crate) node: String,
     pub(crate) is_new: bool,
     pub(crate) imported: RecoveredCatalog,
-    /// The extra fields of each imported manifest.
-    pub(crate) extra_fields: BTreeMap<String, ExtraFields>,
     /// The log entry that last changed each manifest, in the cluster that wrote the sidecars.
     pub(crate) versions: BTreeMap<String, u64>,
     /// Whether it may hold the tree of a lost cluster.
@@ -297,7 +294,7 @@ impl Rebuilder {
         sidecars: &[Sidecar],
         taken: &mut BTreeSet<String>,
     ) -> Result<FoundRepository, Error> {
-        let (imported, extra_fields) = catalog.recognize_all(sidecars)?;
+        let imported = catalog.recognise(sidecars)?;
         let known = catalog.host_of(repository)?;
         let is_new = known.is_none();
         let node = match (known, imported.manifests.last_key_value()) {
@@ -326,15 +323,7 @@ impl Rebuilder {
             let newest = versions.entry(name.to_owned()).or_insert(changed);
             *newest = changed.max(*newest);
         }
-        Ok(FoundRepository {
-            node,
-            is_new,
-            imported,
-            extra_fields,
-            versions,
-            is_lost_tree: false,
-            lost,
-        })
+        Ok(FoundRepository { node, is_new, imported, versions, is_lost_tree: false, lost })
     }
 
     /// Computes [`FoundRepository::lost`]. Without the key, it counts only the files that the
@@ -390,7 +379,7 @@ impl Rebuilder {
         let recorded = NewSnapshot {
             name: name.to_owned(),
             size: is_latest.then_some(manifest.bytes),
-            manifest: found.extra_fields[name].to_json(&manifest),
+            manifest: manifest.to_json(),
         };
         match catalog.record(node, recorded) {
             Ok(()) => step(found, name, Action::Added, why),

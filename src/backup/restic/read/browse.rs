@@ -68,15 +68,6 @@ impl OpenSnapshot {
             None => lost.iter().any(|(kind, _)| *kind == FileKind::Index),
         }
     }
-
-    fn read_directory(
-        &self,
-        directory: &StoredEntry,
-        convert: fn(ParsedNode) -> StoredEntry,
-    ) -> Result<Vec<StoredEntry>, Error> {
-        let Some(id) = directory.pieces.first() else { return Ok(Vec::new()) };
-        Ok(tree::read(&self.blobs.read((true, *id))?)?.map(convert).collect())
-    }
 }
 
 impl SnapshotReader for OpenSnapshot {
@@ -94,17 +85,8 @@ impl SnapshotReader for OpenSnapshot {
     }
 
     fn list(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        self.read_directory(directory, convert_node)
-    }
-
-    fn list_with_owner_names(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        self.read_directory(directory, |mut parsed| {
-            let meta = &mut parsed.node.meta;
-            let names = OwnerNames { user: meta.user.take(), group: meta.group.take() };
-            let mut found = convert_node(parsed);
-            names.attach_to(&mut found.entry);
-            found
-        })
+        let Some(id) = directory.pieces.first() else { return Ok(Vec::new()) };
+        Ok(tree::read(&self.blobs.read((true, *id))?)?.map(convert_node).collect())
     }
 
     fn origin(&self, snapshot: FileId) -> Result<Origin, Error> {
@@ -140,11 +122,13 @@ fn convert_node(ParsedNode { node, lengths, late_mtime }: ParsedNode) -> StoredE
     let attributes = meta.extended_attributes.iter();
     let attributes =
         attributes.map(|it| (it.name.clone(), it.value.clone().unwrap_or_default())).collect();
+    let saved = |name: &Option<String>| name.clone().filter(|it| !it.is_empty());
     let entry = Entry {
         name: node.name().as_bytes().to_vec(),
         kind,
         mode: meta.mode.map(unix_mode),
         owner: meta.uid.zip(meta.gid),
+        owner_names: OwnerNames { user: saved(&meta.user), group: saved(&meta.group) },
         modified: late_mtime.or(meta.mtime.map(|at| {
             let nanos = at.as_nanosecond();
             let second = nanos.div_euclid(1_000_000_000);

@@ -93,7 +93,7 @@ pub struct Hook {
 }
 
 /// The meaning of a [`Hook`] for the agent's record of `after` hooks. It travels in the hook's
-/// variables, which an agent of an earlier release passes on unread.
+/// variables.
 pub enum HookRole {
     Plain,
     /// It only announces the `after` hook of the run that begins.

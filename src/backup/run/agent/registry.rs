@@ -6,7 +6,7 @@ use crate::backup::error::error_text;
 use crate::backup::run::status::files::BackupDir;
 use crate::error::{Error, errno_of};
 use crate::peers::rpc::call::Call;
-use crate::tree::{Binding, ENROLL_AGAIN, Ino, OBSERVER_BACKUPS_LEVEL};
+use crate::tree::{Binding, ENROLL_AGAIN, Ino};
 use crossbeam_channel::{Sender, bounded};
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
@@ -109,11 +109,7 @@ impl Agents {
         if backup_dir.binding(name) != Some(binding) {
             backup_dir.catch_up()?;
         }
-        let why = if backup_dir.0.tree().level() < OBSERVER_BACKUPS_LEVEL {
-            format!(
-                "the cluster needs feature level {OBSERVER_BACKUPS_LEVEL}: upgrade its replicas"
-            )
-        } else if backup_dir.0.tree().is_replica_name(name) {
+        let why = if backup_dir.0.tree().is_replica_name(name) {
             format!("{name} is the name of a replica: {ENROLL_AGAIN}")
         } else if backup_dir.binding(name).is_some_and(|bound| bound.key != *key) {
             format!("another certificate runs backups as {name}: {}", Binding::remedy(name))

@@ -31,11 +31,10 @@ const OWNER_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct RunRequest {
     pub node: String,
     /// [`RUN`], [`PRUNE`] or [`DRILL`].
-    #[serde(default = "run")]
     pub file: String,
     /// The text written to `file`. For a run: a strategy's name, a kind or [`CANCEL`].
     pub what: String,
-    /// Whether the text was [`ALL_TASKS`]. Then `what` is `auto`, which older owners understand.
+    /// Whether the text was [`ALL_TASKS`]. Then `what` is `auto`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     all_tasks: bool,
     /// The name of the requesting replica.
@@ -53,10 +52,6 @@ impl RunRequest {
     pub fn trigger(&self) -> String {
         format!("{}, at {}", self.what, self.by)
     }
-}
-
-fn run() -> String {
-    RUN.to_owned()
 }
 
 /// This host's requests that have no reply yet.

@@ -3,7 +3,7 @@
 //! `echo SNAPSHOT > hold` places a hold and `echo release SNAPSHOT > hold` removes it. Any host can
 //! do this, even if the node's own host is down.
 //!
-//! A hold by a time also keeps the other parts of a [night](crate::backup::model::night). Each
+//! A hold by a time also keeps the other parts of a [night]. Each
 //! part records for which snapshots it is held, and is released with the last of them.
 
 use crate::backup::catalog::{Catalog, TreeCatalog, deliveries, newest_first};
@@ -67,11 +67,11 @@ fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) ->
     }
 
     for name in names {
-        catalog.amend_stored(&target.node, &name, &|manifest, extra| {
-            let mut held_for = extra.held_for(manifest);
+        catalog.amend(&target.node, &name, &|manifest| {
+            let mut held_for = manifest.held_for();
             held_for.insert(snapshot.to_owned());
 
-            extra.set_held_for(manifest, held_for);
+            manifest.set_held_for(held_for);
             manifest.going = None;
             manifest.held.get_or_insert_with(|| note.clone());
         })?;
@@ -86,12 +86,12 @@ fn release(catalog: &TreeCatalog, target: &Target, chosen: &[String]) -> Result<
 
     for (name, _) in held {
         let is_named = target.names_a_snapshot() && chosen.contains(&name);
-        catalog.amend_stored(&target.node, &name, &|manifest, extra| {
-            let mut held_for = extra.held_for(manifest);
+        catalog.amend(&target.node, &name, &|manifest| {
+            let mut held_for = manifest.held_for();
             held_for.retain(|it| !is_named && !chosen.contains(it));
 
             manifest.held.take_if(|_| held_for.is_empty());
-            extra.set_held_for(manifest, held_for);
+            manifest.set_held_for(held_for);
         })?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 //! of the node's last job, which may be another's.
 
 use crate::backup::error::error_text;
-use crate::cluster::streams::StreamDone;
+use crate::backup_api::streams::StreamDone;
 use crate::error::Error;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -16,24 +16,22 @@ pub(crate) struct RunReply {
     /// 0 on success.
     pub errno: i32,
     pub why: String,
-    /// See [`RunReply::has_run`]. Releases up to 0.1.7 send neither it nor `report`.
-    #[serde(default)]
-    ran: Option<bool>,
+    /// See [`RunReply::has_run`].
+    ran: bool,
     /// The job's report, unless only the control file has it.
-    #[serde(default)]
     pub report: Option<String>,
 }
 
 impl RunReply {
     /// Returns the reply for a job that has ended. `errno` is 0 if it has succeeded.
     pub fn ended(errno: i32, why: String) -> RunReply {
-        RunReply { errno, why, ran: Some(true), report: None }
+        RunReply { errno, why, ran: true, report: None }
     }
 
     /// Returns the reply for a request that has started no job, or has lost track of it.
     pub fn refused(errno: i32, why: impl Into<String>) -> RunReply {
         assert_ne!(errno, 0, "a refusal is a failure");
-        RunReply { errno, why: why.into(), ran: Some(false), report: None }
+        RunReply { errno, why: why.into(), ran: false, report: None }
     }
 
     pub fn refused_for(error: &Error) -> RunReply {
@@ -52,10 +50,9 @@ impl RunReply {
         RunReply { report: Some(report), ..self }
     }
 
-    /// Returns whether a job has run for the request, and has written its report. An older owner
-    /// answers all its refusals with EINVAL.
+    /// Returns whether a job has run for the request, and has written its report.
     pub fn has_run(&self) -> bool {
-        self.ran.unwrap_or(self.errno != libc::EINVAL)
+        self.ran
     }
 }
 

@@ -14,8 +14,8 @@ use crate::backup::strategy::task::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
 use crate::util::moment;
-use crate::util::size::bytes;
 use crate::util::threads;
+use bytesize::ByteSize;
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub fn run(
     };
 
     let written = Arc::<AtomicU64>::default();
-    let describe = || format!("{} written", bytes(written.load(Ordering::Relaxed)));
+    let describe = || format!("{} written", ByteSize(written.load(Ordering::Relaxed)));
     let (shared, counter) = (opener.clone(), written.clone());
     let (tasks, _) = backup_dir.tasks(&node);
     let work = move || {

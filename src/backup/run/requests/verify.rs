@@ -11,7 +11,7 @@ use crate::backup::run::status::render;
 use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
 use crate::util::moment;
-use crate::util::size::bytes;
+use bytesize::ByteSize;
 use std::io;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub fn run(
     let failed = |error: Error| io::Error::from_raw_os_error(error.errno());
     let node = backup_dir.node(&target.node).ok_or(io::ErrorKind::NotFound)?;
     let tally = Arc::<ProgressTracker>::default();
-    let describe = || format!("{} entries, {} read", tally.entries(), bytes(tally.read()));
+    let describe = || format!("{} entries, {} read", tally.entries(), ByteSize(tally.read()));
     let (shared, selected, counters) = (verifier.clone(), target.clone(), tally.clone());
     let read = move || {
         let selected = selected.in_zone(&moment::now(), &*shared.catalog)?;

@@ -106,7 +106,7 @@ impl Scheduler {
         let name = node.name.clone();
         let tally = Arc::clone(&job.progress.tally);
         let run = move || {
-            let result = Deadline::after(task.timeouts.run).run(&tally, read);
+            let result = Deadline::after(task.strategy.timeouts.run).run(&tally, read);
             let drilled =
                 DrillResult { node: name, task: task.id(), has_snapshot, began, options, result };
             let _ = sender.send(Message::DrillFinished(drilled));

@@ -40,7 +40,7 @@ use crate::backup::run::command::CommandBackup;
 use crate::backup::run::outcome::TaskResult;
 use crate::backup::run::paths::PathBackup;
 use crate::backup::strategy::task::Task;
-use crate::cluster::streams::StreamDone;
+use crate::backup_api::streams::StreamDone;
 use crate::error::Error;
 use crate::tree::Ino;
 use crate::util::escape;

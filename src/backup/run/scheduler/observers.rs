@@ -138,7 +138,7 @@ impl Scheduler {
                 continue;
             }
             let line = alarm.line(&node.name);
-            let limit = task.timeouts.hook;
+            let limit = task.strategy.timeouts.hook;
             let hook = Hook { limit, ..Hook::new(command, &[("KEEPFS_ALARM", &line)]) };
             let (agent, node) = (agent.clone(), node.name.clone());
             let run = move || {

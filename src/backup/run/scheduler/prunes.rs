@@ -23,8 +23,8 @@ use crate::backup::transfer::peers::Peers;
 use crate::error::Error;
 use crate::tree::{Ino, Zxid};
 use crate::util::escape;
-use crate::util::size::bytes;
 use crate::util::threads;
+use bytesize::ByteSize;
 use jiff::Timestamp;
 use jiff::Zoned;
 use std::sync::Arc;
@@ -262,7 +262,7 @@ impl PruneJob {
 }
 
 fn describe(DeferredRepack { unused, min_budget, budget, .. }: &DeferredRepack) -> String {
-    let [unused, min_budget, room] = [*unused, *min_budget, budget.bytes].map(bytes);
+    let [unused, min_budget, room] = [*unused, *min_budget, budget.bytes].map(ByteSize);
     let replica = &budget.replica;
     format!(
         "{unused} are unused, the next step copies {min_budget}, and {replica} had room for {room}"
@@ -270,7 +270,8 @@ fn describe(DeferredRepack { unused, min_budget, budget, .. }: &DeferredRepack) 
 }
 
 fn format_sizes(plan: &PrunePlan) -> String {
-    let format_packs = |packs: &Packs| format!("{} in {} files", bytes(packs.bytes), packs.count);
+    let format_packs =
+        |packs: &Packs| format!("{} in {} files", ByteSize(packs.bytes), packs.count);
     format!(
         "frees = {}\nleaves = {}\nbytes = frees:{} leaves:{}\n",
         format_packs(&plan.goes),

@@ -116,10 +116,8 @@ impl Scheduler {
             let alarms = self.alarms.get_or_insert_with(Publisher::default);
             alarms.publish(&self.backup_dir, &self.me, self.verdicts.values(), Timestamp::now())
         } else {
-            self.alarms
-                .take()
-                .map_or(Ok(()), |it| it.resign(&self.backup_dir, &self.me))
-                .map(|()| None)
+            self.alarms = None;
+            Ok(None)
         };
 
         self.agenda.next_alarm = next.unwrap_or_else(|error| {

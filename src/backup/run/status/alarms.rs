@@ -107,13 +107,6 @@ impl Publisher {
         }
         Ok(later.into_iter().min())
     }
-
-    /// Withdraws the records that a coordinator of an older release would never update. A newer one
-    /// writes them again.
-    pub fn resign(self, backup_dir: &BackupDir, me: &str) -> Result<(), Error> {
-        write_list(backup_dir, UNHEALTHY, "")?;
-        node_problems::withdraw(backup_dir, me)
-    }
 }
 
 fn write_lists(
@@ -217,7 +210,7 @@ fn notify(backup_dir: &BackupDir, node: &Node, alarm: &Alarm) {
         return;
     }
 
-    let limit = task.timeouts.hook;
+    let limit = task.strategy.timeouts.hook;
     let line = alarm.line(&node.name);
     let node = node.name.clone();
     let run = move || {

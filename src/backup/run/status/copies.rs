@@ -8,7 +8,7 @@ use crate::backup::catalog::Catalog;
 use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repair::overview::{NodeOverview, last_good};
-use crate::cluster::backups::CopyReport;
+use crate::backup_api::backups::CopyReport;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 

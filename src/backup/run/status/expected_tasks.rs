@@ -6,6 +6,7 @@ use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::strategy;
 use crate::backup::strategy::task::Task;
 use crate::tree::Ino;
+use crate::util::input;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -90,6 +91,6 @@ fn named_strategies(backup_dir: &BackupDir, node: &Node) -> BTreeSet<String> {
 fn has_settings(backup_dir: &BackupDir, name: &str) -> bool {
     let text = backup_dir.read(Ino::BACKUP_STRATEGY, name).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
-    let mut lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim);
+    let mut lines = input::without_bom(&text).split(['\n', '\r']).map(str::trim);
     lines.any(|line| !line.is_empty() && !line.starts_with('#'))
 }

@@ -4,7 +4,7 @@ use super::expected_tasks::Emptied;
 use super::health::*;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
 use crate::backup::model::manifest::Manifest;
-use crate::backup::model::stored_text::{OldStatus, report_fields};
+use crate::backup::model::stored_text::report_fields;
 use crate::backup::run::status::copies::Copies;
 use crate::backup::run::status::expected_tasks::successor;
 use crate::backup::run::status::history::History;
@@ -85,12 +85,9 @@ fn check(health: &str, state: &str, alarms: usize, change: impl FnOnce(&mut Node
     let is_healthy = ["ok", "paused", "warning"].contains(&health) && alarms == 0;
     assert_eq!(verdict.is_healthy(), is_healthy, "{text}");
 
-    // Older releases derive their JSON and their exit code from the text.
+    // The JSON agrees with the text.
     for (key, value) in report_fields(&text).as_object().unwrap() {
         assert!(key == "notice" || fields[key] == *value, "{key} in {text}");
-    }
-    if !["running", "idle", "paused"].contains(&state) {
-        assert_eq!(OldStatus::decode(&text).is_healthy, is_healthy, "{text}");
     }
 }
 

@@ -57,8 +57,8 @@ pub struct History {
     pub sources: SavedSources,
     #[serde(default)]
     pub prunes: PruneHistory,
-    /// Older releases do not write it. If the node's owner is not the replica that it names, that
-    /// owner is of such a release, and these facts are read from `status` and `prune`.
+    /// A history from before feature level 4 lacks it. These facts are then read from `status` and
+    /// `prune`, as they are while the node's owner is not yet the replica that it names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<OwnerReport>,
     /// The host that last had the node. Releases up to 0.1.4 do not write it.
@@ -154,9 +154,6 @@ pub struct Baseline {
     /// The total bytes of the last run. `read` is how many of them it read, or 0 after a full run.
     pub size: u64,
     pub read: u64,
-    /// The paths that were not empty in the last good run. Only earlier releases read this.
-    #[serde(default)]
-    pub filled: Vec<String>,
     #[serde(default)]
     pub disks: ExpectedMounts,
     /// By the strategy's name, because each has its own excludes.
@@ -336,10 +333,6 @@ impl History {
         base.extents.insert(task.name.clone(), findings.extents.clone());
         if is_good && manifest.kind == manifest::Kind::Full {
             base.full = Some(timestamp(began));
-        }
-        if manifest.is_whole() {
-            base.filled =
-                run.paths.iter().filter(|path| !run.empty.contains(path)).cloned().collect();
         }
         let read = if manifest.kind == manifest::Kind::Full { 0 } else { run.read };
         (base.parent, base.size, base.read) = (Some(manifest.snapshot), manifest.bytes, read);

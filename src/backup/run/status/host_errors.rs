@@ -2,7 +2,6 @@
 
 use super::files::{BackupDir, Node};
 use crate::backup::strategy::Fault;
-use crate::util::input;
 
 impl BackupDir {
     /// Returns the error in a node's `host`, if any. A node that only receives streams from an
@@ -14,12 +13,11 @@ impl BackupDir {
             return None;
         }
         let has = |name| self.read(node.directory, name).is_some_and(|text| !text.is_empty());
-        let text = self.read(node.directory, "host").unwrap_or_default();
-        if let Err(why) = input::refuse_wide(&text) {
-            return Some(Fault::new(1, why));
-        }
         let problem = match host {
             _ if !has("strategy") && !has("status") => return None,
+            Some(host) if host.contains(char::REPLACEMENT_CHARACTER) => {
+                "it is not UTF-8".to_owned()
+            }
             Some(host) => format!("no replica is called \"{host}\""),
             None => "it names no replica".to_owned(),
         };

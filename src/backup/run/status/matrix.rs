@@ -157,13 +157,6 @@ pub fn publish(
     }
 }
 
-/// Builds one row per node, sorted by name, from the states that the replicas published.
-pub fn rows(backup_dir: &BackupDir, all: &BTreeMap<String, NodeOverview>) -> Vec<Row> {
-    let mut reports = CopyReports::read(backup_dir);
-    reports.mark_unreachable(backup_dir);
-    reports.rows(all)
-}
-
 /// What the replicas have published about their copies, sorted by replica.
 pub(crate) struct CopyReports(Vec<ReplicaReport>);
 

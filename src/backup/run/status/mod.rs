@@ -3,7 +3,7 @@
 //! Any replica can gather a node's `record` from the tree, and `health` decides on it. The `status`
 //! file, `keepfs backup status`, the alarms, the metrics and the console only present that verdict.
 //!
-//! Older releases parse a node's `status`, so its keys and first words stay.
+//! Scripts and scoped hosts parse a node's `status`, so its keys and first words stay.
 
 pub(crate) mod alarms;
 pub(crate) mod copies;

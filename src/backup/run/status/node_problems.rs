@@ -14,7 +14,7 @@ pub(super) fn write(
     node: &Node,
     problems: Vec<BackupAdvice>,
 ) -> Result<(), Error> {
-    // `rmdir` removes a node without snapshots only if it has no file but the released ones.
+    // `rmdir` removes a node without snapshots only if it lacks this file.
     let written = match problems.is_empty() || !has_snapshots(backup_dir, node) {
         true => remove(backup_dir, node),
         false => replace(backup_dir, me, node, problems),
@@ -27,17 +27,6 @@ pub(super) fn write(
         }
         other => other,
     }
-}
-
-/// Removes the files that `me` has written.
-pub(super) fn withdraw(backup_dir: &BackupDir, me: &str) -> Result<(), Error> {
-    for node in backup_dir.nodes() {
-        let found = NodeProblems::read(&backup_dir.0.tree(), node.directory);
-        if found.is_some_and(|it| it.replica == me) {
-            write(backup_dir, me, &node, Vec::new())?;
-        }
-    }
-    Ok(())
 }
 
 fn is_refusal(error: &Error) -> bool {

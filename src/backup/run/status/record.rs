@@ -285,16 +285,16 @@ impl Survey {
     }
 }
 
-/// What a node's owner has reported, whatever its release.
+/// What a node's owner has reported.
 pub(crate) struct OwnerView {
     pub report: OwnerReport,
-    /// The `status` of an owner that writes no [`OwnerReport`].
+    /// The stored `status`, if the owner has written no [`OwnerReport`] yet.
     old: OldStatus,
 }
 
 impl OwnerView {
     pub fn read(backup_dir: &BackupDir, node: &Node, history: &History) -> OwnerView {
-        // An older replica that takes the node over leaves the history alone until its first run.
+        // A replica that has just taken the node over has not written its own report yet.
         let is_current =
             |it: &&OwnerReport| backup_dir.is_owner(node, &it.owner) || backup_dir.is_orphan(node);
         if let Some(report) = history.report.as_ref().filter(is_current) {
@@ -312,7 +312,7 @@ impl OwnerView {
         OwnerView { report, old }
     }
 
-    /// Adds what an older owner has only in `status`: the next run, and the end of an interrupted
+    /// Adds what is stored only in `status`: the next run, and the end of an interrupted
     /// one.
     fn complete(&mut self, TaskState { task, record }: &mut TaskState) {
         let Some(old) = self.old.tasks.remove(&escape::line(task.id())) else { return };

@@ -7,7 +7,7 @@ use crate::backup::restore::{Owners, Provenance, Restored};
 use crate::backup::run::outcome::TaskResult;
 use crate::error::Error;
 use crate::util::escape;
-use crate::util::size::bytes;
+use bytesize::ByteSize;
 use std::fmt::Write;
 
 /// The maximum number of missing files that a restore report lists.
@@ -29,12 +29,12 @@ pub fn run_report(trigger: &str, results: &[TaskResult]) -> String {
                 let run = manifest.run.as_ref();
                 let reason = run.map(|run| format!(" ({})", run.reason)).unwrap_or_default();
                 line(&mut text, "kind", format!("{kind}{reason}"));
-                line(&mut text, "size", bytes(manifest.bytes));
+                line(&mut text, "size", ByteSize(manifest.bytes));
                 if let Some(run) = run {
                     line(&mut text, "entries", run.entries);
-                    line(&mut text, "read", bytes(run.read));
+                    line(&mut text, "read", ByteSize(run.read));
                 }
-                line(&mut text, "added", bytes(manifest.packs.bytes));
+                line(&mut text, "added", ByteSize(manifest.packs.bytes));
                 let read = run.map_or(manifest.bytes, |run| run.read);
                 let added = manifest.packs.bytes;
                 line(
@@ -93,7 +93,7 @@ pub fn verify_report(host: &str, result: &Result<Report, Error>) -> String {
         line(&mut text, "others", report.others.join(" "));
     }
     line(&mut text, "entries", report.entries);
-    line(&mut text, "read", bytes(report.bytes));
+    line(&mut text, "read", ByteSize(report.bytes));
     line(&mut text, "bytes", format!("read:{}", report.bytes));
     report.lost.iter().for_each(|lost| line(&mut text, "lost", lost));
     if let Some(why) = &report.reason {
@@ -120,7 +120,7 @@ pub fn restore_report(
     provenance.used.iter().for_each(|used| line(&mut text, "snapshot", &used.snapshot));
     provenance.skipped_lines().iter().for_each(|skipped| line(&mut text, "skipped", skipped));
     line(&mut text, "entries", restored.entries);
-    line(&mut text, "size", bytes(restored.bytes));
+    line(&mut text, "size", ByteSize(restored.bytes));
     owners.changed().take(MISSING_MAX).for_each(|changed| line(&mut text, "owner", changed));
     owners.acl_warning().iter().for_each(|warning| line(&mut text, "warning", warning));
     for missing in restored.missing.iter().take(MISSING_MAX) {

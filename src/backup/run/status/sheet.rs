@@ -3,13 +3,13 @@
 use super::health::{Finding, Verdict};
 use super::history::{age, parse_time};
 use super::record::{HostState, NodeRecord, TaskState};
-use crate::cluster::backups::{Health, ProblemKind};
-use crate::cluster::snapshots::time_of;
+use crate::backup_api::backups::{Health, ProblemKind};
+use crate::backup_api::snapshots::time_of;
 use crate::util::escape;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// The keys and values of a node's status. Older releases parse its text during an upgrade.
+/// The keys and values of a node's status.
 pub(crate) struct StatusSheet {
     node: Section,
     /// By the task's escaped id.
@@ -68,7 +68,7 @@ impl StatusSheet {
         let mut object = self.node.to_json();
         object.insert("tasks".into(), self.tasks.iter().map(task).collect());
 
-        // The released field `alarm` is a string.
+        // Scripts read `alarm` as a string.
         if let Some(Value::Array(alarms)) = object.remove("alarm") {
             object.insert("alarm".into(), json!(alarms.last()));
             object.insert("alarms".into(), alarms.into());

@@ -5,7 +5,7 @@
 //! that line but is still valid. Such a rejection therefore outlasts later appends, and counts as
 //! an error of the nodes that use the file until the whole file is rewritten.
 //!
-//! `.errors` is for operators and older replicas. Decisions use the same records in `.errors.json`.
+//! `.errors` is for operators. Decisions use the same records in `.errors.json`.
 
 use super::files::{BackupDir, Node};
 use crate::backup::model::stored_text::Rejection;
@@ -35,7 +35,8 @@ impl WriteMode {
 
 #[derive(Serialize, Deserialize)]
 struct Rejections {
-    /// The text of `.errors` that was written with them. An older replica changes only that file.
+    /// The text of `.errors` that was written with them. Releases before feature level 4 have
+    /// changed only that file.
     text: String,
     all: Vec<Rejection>,
 }

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The backup status of one node.
-pub struct NodeStatus {
+/// One node in `keepfs backup status`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NodeStatus {
     pub node: String,
     /// The replica that runs its backups.
     pub host: Option<String>,
@@ -24,6 +25,7 @@ pub struct NodeStatus {
     pub is_here: bool,
     /// The text of `status`.
     pub status: String,
+    pub assessment: Assessment,
 }
 
 /// What `keepfs backup status` needs to know of a node, besides the text that it prints.
@@ -36,8 +38,7 @@ pub(crate) struct Assessment {
     pub activity: Option<String>,
     /// The status as a JSON object.
     pub fields: serde_json::Value,
-    /// `None` from a daemon of an earlier release.
-    pub brief: Option<Brief>,
+    pub brief: Brief,
 }
 
 /// A node's row in `keepfs backup status`.
@@ -77,7 +78,7 @@ impl Brief {
 }
 
 /// Computes the status of one node or of all, sorted by name.
-pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<(NodeStatus, Assessment)> {
+pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<NodeStatus> {
     let mut nodes = survey.backup_dir.nodes();
     nodes.retain(|node| only.is_none_or(|name| node.name == name));
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
@@ -87,41 +88,23 @@ pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<(NodeStatus, As
         let record = survey.record(&node);
         let verdict = record.verdict(now);
         let sheet = StatusSheet::new(&record, &verdict, now);
-        let brief = Some(Brief::new(&record, &verdict, now));
+        let brief = Brief::new(&record, &verdict, now);
 
-        let status = NodeStatus {
+        NodeStatus {
             node: node.name,
             is_here: record.host_state.runs_backups(),
             host: record.host,
             status: sheet.to_text(),
-        };
-        let assessment = Assessment {
-            is_healthy: verdict.is_healthy(),
-            is_waiting: verdict.health.is_waiting(),
-            activity: record.report.activity,
-            fields: sheet.to_json(),
-            brief,
-        };
-        (status, assessment)
-    };
-    nodes.into_iter().map(assess_node).collect()
-}
-
-/// Returns the `status` files of all registered nodes, sorted by name.
-pub fn node_statuses(cluster: Arc<dyn Cluster>) -> Vec<NodeStatus> {
-    let backup_dir = BackupDir::new(cluster);
-    let status_of = |node: Node| {
-        let host = backup_dir.host(&node);
-        NodeStatus {
-            is_here: host.as_deref().is_some_and(|host| backup_dir.is_active(host)),
-            host,
-            status: backup_dir.read_text(&node, "status"),
-            node: node.name,
+            assessment: Assessment {
+                is_healthy: verdict.is_healthy(),
+                is_waiting: verdict.health.is_waiting(),
+                activity: record.report.activity,
+                fields: sheet.to_json(),
+                brief,
+            },
         }
     };
-    let mut all: Vec<_> = backup_dir.nodes().into_iter().map(status_of).collect();
-    all.sort_by(|one, other| one.node.cmp(&other.node));
-    all
+    nodes.into_iter().map(assess_node).collect()
 }
 
 /// Returns the errors in all strategies and `host` files, and the rejected writes, as `PATH, line

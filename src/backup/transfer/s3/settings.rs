@@ -100,9 +100,8 @@ fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
     if secret_file::is_exposed(&path.metadata().map_err(Error::file("read", path))?) {
         return Err(invalid("other users can read or write the file: run chmod 600 on it"));
     }
-    let text = String::from_utf8(read_limited(path, FILE_MAX)?);
-    let text = text.map_err(|_| invalid("the file is not UTF-8: convert it if it is UTF-16"))?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let bytes = read_limited(path, FILE_MAX)?;
+    let text = input::decode(&bytes).map_err(|why| invalid(&why))?.replace("\r\n", "\n");
     let lines = text.split(['\n', '\r']).map(str::trim).zip(1..);
     let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
     let parse = |(line, number): (&str, usize)| {

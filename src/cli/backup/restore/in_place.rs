@@ -28,12 +28,17 @@ pub(super) fn run(
     dest: &Path,
     restore: Restore<'_>,
 ) -> Result<(Restored, Vec<Leftover>), Error> {
+    let details = header.provenance.details.as_ref().filter(|_| args.in_place);
+    if args.in_place && details.is_none() {
+        return Err(Error::Other("the daemon's reply does not describe the snapshots".into()));
+    }
+
     let mut to = destination(args, header, dest)?;
     let saved = header.path.as_ref().or(header.origin.as_ref());
     let top: PathBuf = saved.map_or(Path::new("/"), |path| path).components().collect();
     let is_original = is_same_place(&to, &top);
-    if args.in_place && is_original && !args.allow_other_host {
-        check_host(daemon, args, header, &top)?;
+    if let Some(details) = details.filter(|_| is_original && !args.allow_other_host) {
+        check_host(daemon, args, header, details, &top)?;
     }
     let mut is_linked = false;
     if args.in_place && is_original {
@@ -43,14 +48,13 @@ pub(super) fn run(
             is_linked = true;
         }
     }
-    if args.delete {
-        check_deletion(header, &to, &top).map_err(|why| {
+    if let Some(details) = details.filter(|_| args.delete) {
+        check_deletion(header, details, &to, &top).map_err(|why| {
             Error::Other(format!("cannot use --delete, and nothing was changed: {why}"))
         })?;
     }
 
     args.create_directory(header, dest)?;
-    let details = header.provenance.details.as_ref().filter(|_| args.in_place);
     let parents = details.map_or(Ok(Vec::new()), |details| details.receive_parents(body))?;
     let daemons = if args.in_place { this_host::local_daemons(daemon) } else { Vec::new() };
     let directories = Vec::from_iter(daemons.iter().map(|it| it.data.clone()));
@@ -73,11 +77,6 @@ pub(super) fn run(
     }
 
     let Some(Details { sources, .. }) = details else {
-        if args.in_place {
-            print_error(
-                "the daemon is of an earlier release: files that the snapshot lacks stay unreported",
-            );
-        }
         return Ok((restored, Vec::new()));
     };
     let mode = sweep_mode(args, &restored);
@@ -232,8 +231,14 @@ pub(super) fn is_same_place(one: &Path, other: &Path) -> bool {
 }
 
 /// Fails if the files are another host's. A dry run only warns.
-fn check_host(daemon: &Daemon, args: &Args, header: &ReadHeader, top: &Path) -> Result<(), Error> {
-    let Some(mismatch) = this_host::mismatch(daemon, header)? else { return Ok(()) };
+fn check_host(
+    daemon: &Daemon,
+    args: &Args,
+    header: &ReadHeader,
+    details: &Details,
+    top: &Path,
+) -> Result<(), Error> {
+    let Some(mismatch) = this_host::mismatch(daemon, header, details)? else { return Ok(()) };
     let message = format!(
         "{mismatch}: run the command there, give another DEST, or add --allow-other-host to \
          restore into this host's own {}",
@@ -248,7 +253,12 @@ fn check_host(daemon: &Daemon, args: &Args, header: &ReadHeader, top: &Path) -> 
 }
 
 /// Fails unless the snapshots show which files did not exist when they were made.
-fn check_deletion(header: &ReadHeader, to: &Path, top: &Path) -> Result<(), String> {
+fn check_deletion(
+    header: &ReadHeader,
+    details: &Details,
+    to: &Path,
+    top: &Path,
+) -> Result<(), String> {
     if top.ancestors().skip(1).any(|above| is_same_place(to, above)) {
         return Err(format!(
             "DEST is above {0}, so that all else in it would be deleted: give {0} itself",
@@ -256,8 +266,6 @@ fn check_deletion(header: &ReadHeader, to: &Path, top: &Path) -> Result<(), Stri
         ));
     }
 
-    let details =
-        header.provenance.details.as_ref().ok_or("the daemon is of an earlier release")?;
     if !header.provenance.is_complete() {
         return Err("a snapshot lacks some files, or cannot be read".into());
     }

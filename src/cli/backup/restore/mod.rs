@@ -10,10 +10,10 @@ use crate::backup::restore::{
     Action, Frame, Holes, Output, Overwrite, Owners, Restore, RestoreFilter, RestoreOptions,
     Wanted, check_outside_daemons, receive,
 };
-use crate::backup::run::bytes;
 use crate::backup::run::status::pause::AfterRestore;
 use crate::cli::{print, print_error};
 use crate::error::Error;
+use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::geteuid;
 use serde_json::json;
@@ -225,7 +225,7 @@ fn end_hold(daemon: &Daemon, Summary { args, header, dest, .. }: &Summary<'_>) {
         |it: &&Path| it.starts_with(top) && !links.iter().any(|link| link.starts_with(it));
     let paths = Vec::from_iter(walked.chain(newest).filter(is_back).filter_map(Path::to_str));
 
-    // After a failure, as with an earlier release, the status still shows any hold.
+    // After a failure the status still shows any hold.
     let node = &header.manifest.host;
     match daemon.request(Verb::BackupRestored, json!({"host": node, "what": paths.join("\n")})) {
         Ok(AfterRestore::Resumed) => print_error(format!("the backups of {node} are resumed")),
@@ -246,9 +246,6 @@ fn write_to_disk<'a>(
     let dest = args.dest.as_ref().or(header.origin.as_ref()).ok_or_else(|| {
         Error::Other("give DEST, or a PATH that was backed up from a host, as in web1:/etc".into())
     })?;
-    if args.owners_by_name && header.provenance.details.is_none() {
-        return Err(Error::Other("--owners-by-name needs a daemon of a later release".into()));
-    }
 
     let mut owners = Owners::new(args.owners_by_name);
     let mut actions = Actions::default();
@@ -321,10 +318,14 @@ fn write_to_stdout(
                 written += data.len() as u64;
                 bar.set_position(written);
             }
+            Frame::Hole(bytes) => {
+                let zeros = io::copy(&mut io::repeat(0).take(bytes), &mut out);
+                written += zeros.map_err(Error::file("write", "standard output"))?;
+            }
             Frame::Lost { why, .. } => {
                 return Err(Error::Other(format!(
                     "data is lost after {}: {why}; restore into a file to get the rest",
-                    bytes(written)
+                    ByteSize(written)
                 )));
             }
             Frame::Entry(entry) => match entry.kind {

@@ -3,10 +3,10 @@
 use super::Args;
 use crate::admin::ReadHeader;
 use crate::backup::restore::{Action, Fate, Leftover, Owners, Restored};
-use crate::backup::run::bytes;
 use crate::cli::{print, print_error};
 use crate::error::Error;
 use crate::util::escape;
+use bytesize::ByteSize;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -89,7 +89,7 @@ impl Summary<'_> {
         restored.missing.iter().for_each(|it| print_error(format!("{}: {}", it.path, it.why)));
 
         let verb = if args.dry_run { "would restore" } else { "restored" };
-        let amount = format!("{verb} {} entries, {}", restored.entries, bytes(restored.bytes));
+        let amount = format!("{verb} {} entries, {}", restored.entries, ByteSize(restored.bytes));
         let dest = escape::line(self.dest.display());
         let used = header.provenance.used_lines();
         let summary = match used.len() {

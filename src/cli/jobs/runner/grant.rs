@@ -112,13 +112,7 @@ impl Grant {
 
 fn query_status(locked: &Lockable) -> Result<LockStatus, Error> {
     let status = locked.status().and_then(|it| it.ok_or(io::ErrorKind::TimedOut.into()));
-    let explain = |error: io::Error| match error.raw_os_error() {
-        Some(libc::ENOTTY) => {
-            io::Error::other("the mount's daemon runs an older keepfs; restart it")
-        }
-        _ => error,
-    };
-    status.map_err(explain).map_err(Error::file("get the fencing token of", locked.path()))
+    status.map_err(Error::file("get the fencing token of", locked.path()))
 }
 
 /// Compares the `current` status with the one at the time of the grant.

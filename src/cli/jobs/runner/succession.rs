@@ -38,8 +38,7 @@ pub fn wait(
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
                 print_error(format_args!(
                     "jobs on {} can overlap if it is removed or replaced, because this host may \
-                     not use /lock: a squashed root must be able to read it, and a scoped token \
-                     needs `--write /lock` until all replicas run 0.1.6",
+                     not use /lock: a squashed root must be able to read it",
                     locked.path().display()
                 ));
                 may_register = false;

@@ -113,10 +113,10 @@ fn member_warning(member: &MemberStatus) -> Option<String> {
 fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
     let settings = NewSettings::choose(args, token)?;
     let (text, config) = (settings.to_toml()?, settings.validate()?);
-    let (node, key_path) = (config.core.node()?, Path::new(KEY_PATH));
+    let (node, key_path) = (config.node()?, Path::new(KEY_PATH));
     check_key(&node, token)?;
     // The port stays bound, so that a `listen` that overlaps it fails too.
-    let _http = settings::reserve_http(&config.http)?;
+    let _http = settings::reserve_http(&config)?;
     let open = || -> Result<NewReplica<'_>, Error> {
         Ok(NewReplica::open(&node)?.ok_or_else(|| InitError::DataInUse(node.data.clone()))?)
     };
@@ -133,7 +133,7 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
         replica.bootstrap()?;
     }
 
-    if let Some(mount) = &config.core.mount
+    if let Some(mount) = &config.mount
         && let Err(defect) = seal::create_sealed(mount)
     {
         print_line(format_args!("Warning: {}: {defect}.", mount.display()));
@@ -146,7 +146,7 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
             "Keep a copy of {KEY_PATH} outside the cluster: it unlocks the backups."
         ));
     }
-    Ok(config.core)
+    Ok(config)
 }
 
 /// Makes the key of a recovered data directory this host's.

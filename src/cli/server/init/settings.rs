@@ -3,7 +3,7 @@
 use super::args::{Args, DEFAULT_PORT};
 use super::error::InitError;
 use crate::cluster::mount_host::LostLock;
-use crate::config::{self, Config, DEFAULT_FILE, DaemonConfig, Flags, HttpConfig};
+use crate::config::{self, Config, DEFAULT_FILE, Flags};
 use crate::daemon::{check_settings, loopback};
 use crate::error::Error;
 use crate::node::check_reachable;
@@ -64,7 +64,7 @@ impl NewSettings {
     }
 
     /// Checks the settings and the paths that they name. Changes nothing.
-    pub fn validate(&self) -> Result<DaemonConfig, Error> {
+    pub fn validate(&self) -> Result<Config, Error> {
         let flags = Flags::default()
             .set("name", Some(&self.name))
             .set("listen", Some(&self.listen))
@@ -77,8 +77,8 @@ impl NewSettings {
         let config = load(None, flags)?;
         check_reachable(self.advertise.as_ref().unwrap_or(&self.listen))
             .map_err(Error::Configuration)?;
-        loopback::check(&config.core.node()?)?;
-        check_settings::check_paths(&config.core)?;
+        loopback::check(&config.node()?)?;
+        check_settings::check_paths(&config)?;
         if self.mount.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(InitError::MountPointInUse(self.mount.clone()).into());
         }
@@ -95,29 +95,28 @@ impl NewSettings {
 /// contradicts them.
 pub(super) fn load_existing(args: &Args) -> Result<Config, Error> {
     let absolute = |path: &Option<PathBuf>| std::path::absolute(path.as_ref()?).ok();
-    let DaemonConfig { core: config, http, .. } =
-        load(Some(Path::new(DEFAULT_FILE)), Flags::default())?;
+    let config = load(Some(Path::new(DEFAULT_FILE)), Flags::default())?;
     check_name(args, &config)?;
     check_flag("name", &args.name, &Some(config.name()), CHANGE_SETTING)?;
     check_flag("listen", &args.listen, &config.listen, CHANGE_ADDRESS)?;
     check_flag("advertise", &args.advertise, &config.advertise, CHANGE_ADDRESS)?;
     check_flag("data", &absolute(&args.data), &config.data, CHANGE_DATA)?;
     check_flag("mount", &absolute(&args.mount), &config.mount, CHANGE_SETTING)?;
-    let given = load(None, Flags::default().set("http", args.http.as_ref()))?.http;
-    check_flag("http", &http_address(&given), &http_address(&http), CHANGE_SETTING)?;
+    let given = load(None, Flags::default().set("http", args.http.as_ref()))?;
+    check_flag("http", &http_address(&given), &http_address(&config), CHANGE_SETTING)?;
     Ok(config)
 }
 
-fn load(file: Option<&Path>, flags: Flags) -> Result<DaemonConfig, Error> {
-    DaemonConfig::examine(file, iter::empty(), flags)?.into_valid()
+fn load(file: Option<&Path>, flags: Flags) -> Result<Config, Error> {
+    Config::load(file, iter::empty(), flags)
 }
 
-fn http_address(config: &HttpConfig) -> Option<String> {
-    config.listener().map(|listener| listener.address)
+fn http_address(config: &Config) -> Option<String> {
+    config.http_listener().map(|listener| listener.address)
 }
 
 /// Binds the HTTP port, if there is one, to prove that the daemon can.
-pub(super) fn reserve_http(config: &HttpConfig) -> Result<Option<TcpListener>, InitError> {
+pub(super) fn reserve_http(config: &Config) -> Result<Option<TcpListener>, InitError> {
     let Some(address) = http_address(config) else { return Ok(None) };
     TcpListener::bind(&address).map(Some).map_err(|source| InitError::Http { address, source })
 }

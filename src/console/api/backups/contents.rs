@@ -5,7 +5,7 @@
 
 use super::params;
 use super::viewer::PublicNode;
-use crate::cluster::backups::{Change, ChangeKind, CompareQuery, Content, Download, FileInfo};
+use crate::backup_api::backups::{Change, ChangeKind, CompareQuery, Content, Download, FileInfo};
 use crate::console::reply::{self, Reply, kind_name};
 use crate::console::{call::Call, name::Name};
 use crate::http::blocking;

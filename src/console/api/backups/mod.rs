@@ -10,7 +10,7 @@ mod params;
 mod snapshots;
 mod viewer;
 
-use crate::cluster::backups::BackupError;
+use crate::backup_api::backups::BackupError;
 use crate::console::{error::ApiError, route::Route};
 
 /// A snapshot is named in full, as `backups/snapshots` lists it. A name has at most 255 bytes. A
@@ -31,8 +31,7 @@ use crate::console::{error::ApiError, route::Route};
 ///
 /// With `key = host`, only the console of the node's host reads contents. Others answer 403.
 ///
-/// An observer asks a replica, which must also be of a release with the console. With
-/// `root_squash`, every login on an observer is a viewer.
+/// An observer asks a replica. With `root_squash`, every login on an observer is a viewer.
 ///
 /// # Freshness
 ///

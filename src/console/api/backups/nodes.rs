@@ -2,7 +2,7 @@
 
 use super::params;
 use super::viewer::{PublicNode, are_shared_strategies_public};
-use crate::cluster::backups::{Health, NodeList, NodeReport};
+use crate::backup_api::backups::{Health, NodeList, NodeReport};
 use crate::console::call::Call;
 use crate::console::name::Name;
 use crate::console::reply::{self, Reply};

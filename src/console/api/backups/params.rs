@@ -1,6 +1,6 @@
 //! Validates the names and paths in requests.
 
-use crate::cluster::snapshots::Snapshot;
+use crate::backup_api::snapshots::Snapshot;
 use crate::console::{error::ApiError, name::Name};
 
 const NAME_BYTES_MAX: usize = 255;

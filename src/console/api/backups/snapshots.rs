@@ -2,7 +2,7 @@
 
 use super::params;
 use super::viewer::{PublicNode, redact_snapshot};
-use crate::cluster::backups::{Report, Retention, SnapshotList, SnapshotReport};
+use crate::backup_api::backups::{Report, Retention, SnapshotList, SnapshotReport};
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, error::ApiError, name::Name};
 use serde::{Deserialize, Serialize};

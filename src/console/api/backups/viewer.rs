@@ -2,7 +2,7 @@
 //!
 //! Viewers also get no commands, and none of the messages that may quote one or its output.
 
-use crate::cluster::backups::{NodeReport, SnapshotReport};
+use crate::backup_api::backups::{NodeReport, SnapshotReport};
 use crate::console::access::is_public;
 use crate::tree::{Ino, Kind, Tree};
 

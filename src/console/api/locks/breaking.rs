@@ -24,7 +24,7 @@ struct Body {
 ///
 /// The reply is the lock as it was before. The status is 409, and nothing changes, if the lock's
 /// `token` differs or nobody holds it. One log entry compares and breaks, so a later holder never
-/// loses the lock. The status is also 409 below feature level 3.
+/// loses the lock.
 pub(super) fn break_lock(call: &Call) -> Reply {
     let Body { inode, token } = call.body()?;
     let (ino, reader) = (Ino(inode), LockReader::of(call));
@@ -48,9 +48,6 @@ fn explain(failure: Failure) -> ApiError {
     let reason = match failure {
         Failure::Refused(Refusal::NotFound) => "it is no longer held",
         Failure::Refused(Refusal::Stale) => "its holders have changed",
-        Failure::Refused(Refusal::TooNew) => {
-            "not all replicas have been upgraded; use `keepfs unlock --break` until then"
-        }
         other => return other.into(),
     };
     ApiError::Conflict(format!("the lock was not broken: {reason}"))

@@ -1,7 +1,7 @@
 //! Presents the cluster's problems as the Overview's health and alarms.
 
-use crate::cluster::history::FullStatus;
-use crate::cluster::problems::{self, Kind, Margin, Problem, Severity, Verdict};
+use crate::cluster::Status;
+use crate::report::problems::{self, Kind, Margin, Problem, Severity, Verdict};
 use crate::report::text;
 use serde::Serialize;
 
@@ -49,16 +49,16 @@ enum Page {
 impl Alarms {
     /// `lacks_backups` says that the page could not get its report of the backups.
     pub fn new(
-        full: &FullStatus,
+        status: &Status,
         mut problems: Vec<Problem>,
         is_admin: bool,
         lacks_backups: bool,
     ) -> Alarms {
         // A host without a quorum can have no current report, and has said so.
-        let lacks_backups = lacks_backups && full.status.quorum;
+        let lacks_backups = lacks_backups && status.quorum;
         let unknown = Kind::Backup.problem("the state of the backups is unknown", BACKUP_REMEDY);
         let unknown = Vec::from_iter(lacks_backups.then_some(unknown));
-        let summary = text::headline(full, &[&problems[..], &unknown].concat());
+        let summary = text::headline(status, &[&problems[..], &unknown].concat());
 
         if !is_admin {
             hide_backups(&mut problems);
@@ -76,7 +76,7 @@ impl Alarms {
         let verdict = Verdict::of(&problems);
         let causes = problems::related_to(&problems);
         let alarms = problems.into_iter().zip(causes).map(|(it, cause)| alarm(it, cause)).collect();
-        Alarms { health, verdict, margin: Margin::of(full), summary, alarms }
+        Alarms { health, verdict, margin: Margin::of(status), summary, alarms }
     }
 }
 
@@ -136,20 +136,20 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::problems::cases::{self, Case};
     use crate::console::member_view::MemberView;
+    use crate::report::problems::cases::{self, Case};
     use serde_json::{Value, json};
     use std::process::Command;
 
     /// Returns the reply of a replica's console, whose leader sees the members as `leader` does.
-    fn reply(mut full: FullStatus, leader: &FullStatus, is_admin: bool) -> Value {
+    fn reply(mut status: Status, leader: &Status, is_admin: bool) -> Value {
         let view = json!({
             "host": "x", "is_complete": true, "round_trips": {}, "health": leader.health,
-            "members": leader.status.members,
+            "members": leader.members, "stalled_disks": [],
         });
-        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut full);
+        serde_json::from_value::<MemberView>(view).unwrap().apply_to(&mut status);
 
-        json!(Alarms::new(&full, problems::find(&full), is_admin, false))
+        json!(Alarms::new(&status, problems::find(&status), is_admin, false))
     }
 
     #[test]
@@ -157,7 +157,7 @@ mod tests {
         for case in Case::all() {
             let health = if case.fails("writes") { "unavailable" } else { "degraded" };
             let severity = case.severity();
-            let shown = reply(case.full, &cases::with(&[]), true);
+            let shown = reply(case.status, &cases::with(&[]), true);
 
             assert_eq!(shown["health"], health, "{shown}");
             assert_eq!(shown["verdict"], severity, "{shown}");
@@ -182,8 +182,8 @@ mod tests {
         let mut expected = Vec::new();
         for is_admin in [true, false] {
             for case in Case::all() {
-                expected.push(text::headline(&case.full, &problems::find(&case.full)));
-                replies.push(reply(case.full, &cases::with(&[]), is_admin));
+                expected.push(text::headline(&case.status, &problems::find(&case.status)));
+                replies.push(reply(case.status, &cases::with(&[]), is_admin));
             }
         }
 

@@ -1,6 +1,6 @@
 //! Counts the backup nodes by health. The counts name no node, so viewers may see them.
 
-use crate::cluster::backups::{Backups, Health};
+use crate::backup_api::backups::{Backups, Health};
 use serde::Serialize;
 
 #[derive(Clone, Copy, Serialize)]

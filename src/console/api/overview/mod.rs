@@ -3,16 +3,17 @@
 mod alarms;
 mod backups;
 
+use crate::cluster::MemberStatus;
+use crate::cluster::Status;
 use crate::cluster::following::FollowStatus;
 use crate::cluster::health::unsaved_files::OpenDraft;
-use crate::cluster::history::FullStatus;
-use crate::cluster::{MemberStatus, problems};
 use crate::console::call::Call;
 use crate::console::health;
 use crate::console::member_view::MemberView;
 use crate::console::reply::{self, Reply};
 use crate::console::route::Route;
 use crate::console::sampler::Sample;
+use crate::report::problems;
 use crate::report::rows;
 use alarms::Alarms;
 use backups::BackupCounts;
@@ -63,18 +64,18 @@ struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    fn new(member: &'a MemberStatus, view: &MemberView, full: &FullStatus) -> Member<'a> {
-        let works = problems::working_voters(full).contains(&&member.name);
+    fn new(member: &'a MemberStatus, view: &MemberView, status: &Status) -> Member<'a> {
+        let works = problems::working_voters(status).contains(&&member.name);
         let round_trip = view.round_trips.get(&member.id);
-        let disk = view.health.iter().flat_map(|it| &it.disks).find(|it| it.member == member.name);
+        let disk = view.health.disks.iter().find(|it| it.member == member.name);
         Member {
             name: &member.name,
             address: &member.address,
             learner: member.learner,
             version: member.version.as_deref(),
             reachable: (member.reachable || view.is_complete).then_some(member.reachable),
-            impaired: full.knows_members() && member.reachable && !member.learner && !works,
-            other_key: full.health.other_keys.iter().any(|key| key.member == member.id),
+            impaired: status.knows_members() && member.reachable && !member.learner && !works,
+            other_key: status.health.other_keys.iter().any(|key| key.member == member.id),
             disk_stalled: view.stalled_disks.iter().any(|stall| stall.member == member.name),
             disk_free_bytes: disk.map(|disk| disk.free_bytes),
             disk_filling: disk.is_some_and(|disk| disk.filling),
@@ -133,14 +134,14 @@ fn overview(call: &Call) -> Reply {
     let backups = BackupCounts::of(&*call.host().backups);
     let samples = call.state.samples.recent.lock().clone();
 
-    let mut full = FullStatus::of(&**call.cluster());
-    view.apply_to(&mut full);
-    let problems = health::with_daemon(&call.state, problems::find(&full));
+    let mut status = Status::examine(&**call.cluster());
+    view.apply_to(&mut status);
+    let problems = health::with_daemon(&call.state, problems::find(&status));
     let lacks_backups = backups.is_none() && call.cluster().tree().has_all_of(b"/backup");
 
     reply::json(&Overview {
-        alarms: Alarms::new(&full, problems, call.is_admin(), lacks_backups),
-        open_drafts: &full.host.open_drafts,
+        alarms: Alarms::new(&status, problems, call.is_admin(), lacks_backups),
+        open_drafts: &status.host.open_drafts,
         host: &status.name,
         observer: status.is_of_observer(),
         cluster: status.cluster.as_deref(),
@@ -148,11 +149,11 @@ fn overview(call: &Call) -> Reply {
         term: status.term,
         leader: status.leader.as_deref(),
         leader_seconds: status.leader_since_secs,
-        members: view.members.iter().map(|member| Member::new(member, &view, &full)).collect(),
+        members: view.members.iter().map(|member| Member::new(member, &view, &status)).collect(),
         members_seen_by: &view.host,
         sessions,
         backups,
-        following: full.tree.following,
+        following: status.tree.following,
         memory_bytes: activity.resident_bytes,
         limits: rows::limits(&usage),
         samples,

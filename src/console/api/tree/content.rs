@@ -1,9 +1,10 @@
 //! Returns the content of a file, for display or as a download.
 
 use super::view::{PathQuery, TreePath, View};
-use crate::cluster::history::{Viewer, When, past_at};
+use crate::cluster::history::When;
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, error::ApiError};
+use crate::edits::history::{Viewer, past_at};
 use crate::tree::history::Focus;
 use crate::tree::{Ino, Revision, Zxid};
 use serde::{Deserialize, Serialize};

@@ -5,12 +5,12 @@
 
 use super::content::{RevisionTag, TEXT_BYTES_MAX};
 use super::view::{TreePath, committed_tree, unavailable};
+use crate::backup_api::backup_files::BackupFileKind;
 use crate::cluster::Failure;
-use crate::cluster::backup_files::BackupFileKind;
-use crate::cluster::graft::explain;
-use crate::cluster::history::{file_text, unified_diff};
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, error::ApiError};
+use crate::edits::graft::explain;
+use crate::edits::history::{file_text, unified_diff};
 use crate::tree::{Ino, Refusal, Replace, Tree};
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
 //! Lists the changes of a path, which need not exist any more.
 
 use super::view::{TreePath, View, row_limit};
-use crate::cluster::history::{LoggedChange, Scope};
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, name::Name};
+use crate::edits::history::{LoggedChange, Scope};
 use crate::tree::Zxid;
 use crate::tree::history::Operation;
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,9 @@
 use super::entry::Entry;
 use super::pattern::Pattern;
 use super::view::{TreePath, View, row_limit};
-use crate::cluster::history::file_text;
 use crate::console::call::Call;
 use crate::console::reply::{self, Reply};
+use crate::edits::history::file_text;
 use crate::tree::{DirectoryEntry, Ino, Kind};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

@@ -1,12 +1,13 @@
 //! Previews and runs an undo, as `keepfs undo` does.
 
 use super::view::{ROWS_MAX, TreePath, committed_tree};
-use crate::cluster::graft::{Action, Caller, Summary};
-use crate::cluster::history::{
-    CommandRow, Output, Outside, Undo, Viewer, When, file_text, past_at, unified_diff,
-};
+use crate::cluster::history::When;
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, error::ApiError, name::Name};
+use crate::edits::graft::{Action, Caller, Summary};
+use crate::edits::history::{
+    CommandRow, Output, Outside, Undo, Viewer, file_text, past_at, unified_diff,
+};
 use crate::tree::history::Focus;
 use crate::tree::{Tree, Zxid};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,9 @@
 //! The parameters that all routes share, and the tree as one caller may see it.
 
 use crate::cluster::Failure;
-use crate::cluster::graft::{Caller, current_tree, explain};
-use crate::cluster::history::{Viewer, normalize};
 use crate::console::{access, call::Call, error::ApiError, name::Name};
+use crate::edits::graft::{Caller, current_tree, explain};
+use crate::edits::history::{Viewer, normalize};
 use crate::limits::ZNODE_PATH_BYTES_MAX;
 use crate::tree::{Attributes, Ino, Tree};
 use serde::Deserialize;

@@ -4,7 +4,7 @@
 //! so they are stable across lookups and hosts, and hard links share one.
 
 use super::inode_numbers::hashed;
-use crate::cluster::snapshots::{DirectoryId, SnapshotEntry};
+use crate::backup_api::snapshots::{DirectoryId, SnapshotEntry};
 use crate::tree::{Ino, Kind};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;

@@ -13,7 +13,7 @@ pub use inode_numbers::{Part, is_snapshot_inode, number, part};
 pub(crate) use inodes::SavedSnapshotInodes;
 pub use inodes::{Directory, SnapshotInodes, number as number_of};
 
-use crate::cluster::snapshots::{SnapshotStore, SnapshotSummary};
+use crate::backup_api::snapshots::{SnapshotStore, SnapshotSummary};
 use crate::mount::MountCore;
 use crate::mount::pending::blocking_pool::BlockingPool;
 use crate::tree::{Ino, Zxid};

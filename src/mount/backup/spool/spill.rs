@@ -27,7 +27,7 @@ pub(in crate::mount) enum SpillRight {
     None,
     /// It may spill the file while that is in this node.
     In(Ino),
-    /// Release 0.1.7 has opened it, which let every writer do so.
+    /// It may spill the file anywhere. No open grants this, but 0.1.9 can hand it over.
     Anywhere,
 }
 

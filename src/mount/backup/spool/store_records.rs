@@ -4,7 +4,7 @@
 
 use super::store_run::StoreRun;
 use super::{SpooledBackups, files};
-use crate::cluster::delivered_files::CommandHash;
+use crate::backup_api::delivered_files::CommandHash;
 use crate::procfs::{self, sighting::Sighting};
 use crate::tree::Ino;
 use serde::{Deserialize, Serialize};

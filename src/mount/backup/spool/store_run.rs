@@ -1,8 +1,8 @@
 //! The state of one run of `keepfs backup store` in a `backup` directory, and what it means for the
 //! snapshots of that directory.
 
-use crate::cluster::delivered_files::CommandHash;
-use crate::cluster::streams::StoredStream;
+use crate::backup_api::delivered_files::CommandHash;
+use crate::backup_api::streams::StoredStream;
 use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::procfs::pidfd::has_exited;
 use crate::procfs::processes;

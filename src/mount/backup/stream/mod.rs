@@ -8,7 +8,7 @@
 pub(crate) mod open_writers;
 pub(crate) mod writer;
 
-use crate::cluster::streams::StreamSource;
+use crate::backup_api::streams::StreamSource;
 use std::sync::Arc;
 use writer::Writer;
 

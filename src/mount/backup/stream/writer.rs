@@ -2,7 +2,7 @@
 //! snapshot.
 
 use super::open_writers::Candidates;
-use crate::cluster::streams::{StoredStream, StreamDone, StreamSink, StreamStore};
+use crate::backup_api::streams::{StoredStream, StreamDone, StreamSink, StreamStore};
 use crate::error::errno_of;
 use crate::procfs::copies::{Found, OpenFile};
 use crate::procfs::last_close::{Closer, KILLED, Verdict};

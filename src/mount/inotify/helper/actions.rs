@@ -11,8 +11,8 @@ use bincode::config::standard;
 use bincode::{Decode, Encode};
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, RenameFlags, ResolveFlags, StatxFlags, Timespec,
-    Timestamps, UTIME_NOW, UTIME_OMIT, futimens, mkdirat, mknodat, openat, openat2, renameat_with,
-    statx, symlinkat, unlinkat, utimensat,
+    Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, openat, openat2, renameat_with, statx,
+    symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
 use rustix::process::{
@@ -46,12 +46,9 @@ pub enum Action {
         to: Path,
         exchange: bool,
     },
-    /// Opens the file for writing and sets its mtime, if the name refers to inode `ino`. Only
-    /// daemons up to 0.1.5 ask for it, which start this helper once their binary is replaced.
-    Write {
-        at: Path,
-        ino: u64,
-    },
+    /// Never sent. It keeps the numbers of the later variants, because a program that links the
+    /// library can run the helper of another release.
+    Reserved,
     /// Sets the file's mtime without opening it.
     Modify {
         at: Path,
@@ -77,11 +74,10 @@ impl Action {
     /// Returns the paths that the action operates on.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         let paths = match self {
-            Action::Greet | Action::Rest => [None, None],
+            Action::Greet | Action::Reserved | Action::Rest => [None, None],
             Action::Move { from, to, .. } => [Some(from), Some(to)],
             Action::Make { at, .. }
             | Action::Remove { at, .. }
-            | Action::Write { at, .. }
             | Action::Modify { at }
             | Action::Close { at, .. }
             | Action::Find { at }
@@ -100,7 +96,7 @@ pub struct Path {
 
 impl Path {
     /// Returns the entry's full path, with a leading slash.
-    pub fn from_root(&self) -> PathBuf {
+    pub fn absolute(&self) -> PathBuf {
         let directory = std::path::Path::new("/").join(OsStr::from_bytes(&self.directory));
         directory.join(OsStr::from_bytes(&self.name))
     }
@@ -226,7 +222,7 @@ fn perform(root: &OwnedFd, action: &Action) -> rustix::io::Result<()> {
                 result => result,
             }
         }
-        Action::Write { at, ino } => write(&open_directory(root, &at.directory)?, &at.name, *ino),
+        Action::Reserved => Err(Errno::NOSYS),
         Action::Modify { at } => modify(&open_directory(root, &at.directory)?, &at.name),
         Action::Close { at, ino } => {
             open_for_writing(&open_directory(root, &at.directory)?, &at.name, *ino).map(drop)
@@ -263,18 +259,6 @@ fn open_for_writing(directory: &OwnedFd, name: &[u8], ino: u64) -> rustix::io::R
     }
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     openat(CWD, procfs::own_descriptor_path(file.as_raw_fd()), flags, Mode::empty())
-}
-
-/// Fires `IN_MODIFY` and `IN_CLOSE_WRITE` for a file.
-///
-/// A running program cannot be opened for writing. Nor can a file under a kernel lease, whose
-/// holder is asked to release it. Both get only `IN_MODIFY`.
-fn write(directory: &OwnedFd, name: &[u8], ino: u64) -> rustix::io::Result<()> {
-    match open_for_writing(directory, name, ino) {
-        Ok(file) => futimens(&file, &mtime_only()),
-        Err(Errno::TXTBSY | Errno::AGAIN) => modify(directory, name),
-        Err(errno) => Err(errno),
-    }
 }
 
 fn modify(directory: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {

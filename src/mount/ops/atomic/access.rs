@@ -3,7 +3,7 @@
 //! The kernel keeps one mode for an inode, and checks each `open` against that. While processes see
 //! different versions, it may be the mode of any of them, so OPEN checks again.
 
-use crate::cluster::graft::explain;
+use crate::edits::graft::explain;
 use crate::mount::drafts::{Draft, Progress};
 use crate::mount::handles::grant::{Access, Grant};
 use crate::mount::kernel::errno;

@@ -1,7 +1,7 @@
 //! The requests that start and change a draft.
 
 use super::publish::Occasion;
-use crate::cluster::graft::explain;
+use crate::edits::graft::explain;
 use crate::limits::DRAFT_BYTES_MAX;
 use crate::mount::drafts::{Draft, Edit, Progress};
 use crate::mount::handles::{Handle, Truncation};

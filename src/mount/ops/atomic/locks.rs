@@ -7,7 +7,7 @@ use crate::mount::{Caller, Mount};
 use crate::procfs::processes::{process_of, with_ancestors};
 use crate::procfs::programs::Trait;
 use crate::tree::{Ino, LockOwner};
-use fuser::ReplyEmpty;
+use fuser::{LockType, ReplyEmpty};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,7 +26,7 @@ impl Mount {
         self: &Arc<Self>,
         caller: Caller,
         range: Range,
-        typ: i32,
+        typ: LockType,
         sleep: bool,
         reply: ReplyEmpty,
     ) {
@@ -34,7 +34,7 @@ impl Mount {
         let handle = self.core.handles.get(fh);
         handle.iter().for_each(|it| it.writes_in_place.store(true, Ordering::Relaxed));
 
-        if typ == libc::F_UNLCK {
+        if typ == LockType::Unlock {
             let unlock =
                 Unlock { ino, owner: Some(owner), opener: handle.map_or(0, |it| it.opener) };
             return self.before_unlock(caller, &unlock, move |mount| {

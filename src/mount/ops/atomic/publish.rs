@@ -1,7 +1,7 @@
 //! Publishes a draft, at its last close or when its writer tells others of it.
 
-use crate::cluster::graft::explain;
 use crate::cluster::{Answer, Failure};
+use crate::edits::graft::explain;
 use crate::mount::drafts::{Draft, OnPublished, Progress};
 use crate::mount::handles::Closing;
 use crate::mount::kernel::errno;

@@ -7,15 +7,16 @@
 //! * A write to a strategy is validated before it is committed.
 
 use super::await_request;
-use crate::cluster::backup_files::BackupFileKind;
-use crate::cluster::streams::{COMMIT, RESTORE, StreamStore};
+use crate::backup_api::backup_files::BackupFileKind;
+use crate::backup_api::streams::{COMMIT, RESTORE, StreamStore};
 use crate::limits::CONTROL_WRITE_BYTES_MAX;
 use crate::mount::backup::spool::SpooledBackups;
 use crate::mount::handles::strategy_save::StrategySave;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::locks::Locks;
 use crate::mount::{Caller, MountCore};
-use fuser::{Errno, ReplyWrite};
+use fuser::Errno;
 use rustix::process::geteuid;
 use std::sync::Arc;
 
@@ -68,7 +69,7 @@ impl BackupControls {
         (node, file): &(String, &str),
         handle: &Handle,
         data: &[u8],
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let Some(streams) = &self.store else { return reply.error(Errno::ENOTSUP) };
         if *file == RESTORE && ![0, geteuid().as_raw()].contains(&caller.uid) {

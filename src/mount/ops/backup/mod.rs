@@ -14,7 +14,7 @@ pub(crate) use control_files::BackupControls;
 pub(super) use replace::Renamed;
 pub(crate) use stream::Streams;
 
-use crate::cluster::streams::StreamDone;
+use crate::backup_api::streams::StreamDone;
 use crate::mount::kernel::errno;
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};

@@ -3,17 +3,18 @@
 
 use super::Streams;
 use super::stream::spawn_worker;
-use crate::cluster::snapshots::Snapshot;
-use crate::cluster::streams::{StreamSink, wait};
+use crate::backup_api::snapshots::Snapshot;
+use crate::backup_api::streams::{StreamSink, wait};
 use crate::mount::backup::access::Access;
 use crate::mount::backup::spool::spill;
 use crate::mount::backup::{is_backup_name, is_loose_name, node_name};
 use crate::mount::kernel::errno;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
-use fuser::{Errno, ReplyEmpty, ReplyWrite};
+use fuser::{Errno, ReplyEmpty};
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -227,7 +228,7 @@ impl Streams {
     }
 
     /// Fails a write to a file that a rename has stored, and marks its snapshot as suspect.
-    pub(in crate::mount) fn refuse_late_write(&self, snapshot: Snapshot, reply: ReplyWrite) {
+    pub(in crate::mount) fn refuse_late_write(&self, snapshot: Snapshot, reply: WriteReply) {
         reply.error(Errno::EIO);
 
         // A writer that ignores the error must not get a thread for each write.

@@ -3,7 +3,7 @@
 //!
 //! They are synthesized from the manifests in the tree, without access to the repository.
 
-use crate::cluster::snapshots::{Snapshot, SnapshotSummary, in_order, manifest_name};
+use crate::backup_api::snapshots::{Snapshot, SnapshotSummary, in_order, manifest_name};
 use crate::mount::backup::snapshots::{LATEST, Part, Snapshots, number, part};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::kernel::listings::ListRequest;

@@ -3,9 +3,9 @@
 //! A directory that is not in memory may have to be loaded from a slow disk or another replica.
 //! That happens on a thread pool, and a caller that is killed meanwhile is answered at once.
 
+use crate::backup_api::snapshots::{Listing, SnapshotEntry, SnapshotStore};
+use crate::backup_api::streams::StreamSource;
 use crate::cluster::READ_LEASE;
-use crate::cluster::snapshots::{Listing, SnapshotEntry, SnapshotStore};
-use crate::cluster::streams::StreamSource;
 use crate::mount::Caller;
 use crate::mount::backup::snapshots::{self, Directory, Part, Snapshots, number, part};
 use crate::mount::handles::{Handle, HandleKind, SnapshotFile};
@@ -295,7 +295,7 @@ impl Snapshots {
         let answer = move |file: Result<&SnapshotFile, &Errno>| match file
             .map(|file| seek(file, offset, hole))
         {
-            Ok(Some(offset)) => reply.offset(offset as i64),
+            Ok(Some(offset)) => reply.offset(offset),
             Ok(None) => reply.error(Errno::ENXIO),
             Err(errno) => reply.error(*errno),
         };

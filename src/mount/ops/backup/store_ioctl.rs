@@ -5,8 +5,8 @@
 //! in NUL.
 
 use super::await_request;
-use crate::cluster::delivered_files::CommandHash;
-use crate::cluster::streams::describe_failure;
+use crate::backup_api::delivered_files::CommandHash;
+use crate::backup_api::streams::describe_failure;
 use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::mount::backup::spool::store_run::RunSnapshot;
 use crate::mount::backup::spool::store_runs::Obstacle;
@@ -48,9 +48,6 @@ struct End {
 }
 
 /// Begins a run that lasts while `control` is open, or returns why it cannot begin yet.
-///
-/// # Errors
-/// ENOTTY from a daemon of release 0.1.8 or earlier.
 pub(crate) fn begin_run(
     control: &File,
     directory: u64,

@@ -13,9 +13,10 @@ use crate::limits::STRATEGY_BYTES_MAX;
 use crate::mount::Caller;
 use crate::mount::handles::Handle;
 use crate::mount::kernel::errno;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::ops::data::write::WriteArgs;
 use crate::tree::{Command, Ino, Write, WritePosition};
-use fuser::{Errno, ReplyWrite};
+use fuser::Errno;
 use std::io;
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ impl BackupControls {
         caller: Caller,
         handle: Arc<Handle>,
         args: &WriteArgs<'_>,
-        reply: ReplyWrite,
-        commit: impl FnOnce(Arc<Handle>, WriteArgs<'_>, ReplyWrite) + Send + 'static,
+        reply: WriteReply,
+        commit: impl FnOnce(Arc<Handle>, WriteArgs<'_>, WriteReply) + Send + 'static,
     ) {
         let (Some(streams), Some(saving)) = (&self.store, &handle.strategy) else {
             return reply.error(Errno::EIO);

@@ -5,8 +5,8 @@
 
 use super::errno_of_unfinished;
 use super::read_write::{Purpose, ReadWriteOpens};
-use crate::cluster::snapshots::Snapshot;
-use crate::cluster::streams::{StreamSink, StreamSource, StreamStore};
+use crate::backup_api::snapshots::Snapshot;
+use crate::backup_api::streams::{StreamSink, StreamSource, StreamStore};
 use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::backup::stream::open_writers::Candidates;
@@ -14,6 +14,7 @@ use crate::mount::backup::stream::writer::{Seeking, USE_A_FILE, Writer};
 use crate::mount::handles::grant::Access;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::kernel::{errno, features};
 use crate::mount::pending::waiters::{Wait, WaitOutcome, Waiter};
 use crate::mount::{Caller, MountCore};
@@ -22,7 +23,7 @@ use crate::procfs::processes;
 use crate::procfs::producers::Producers;
 use crate::tree::{Attributes, Ino, Kind};
 use crate::util::threads;
-use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty, ReplyWrite};
+use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::{Arc, Weak};
@@ -184,7 +185,7 @@ impl Streams {
         handle: &Handle,
         stream: &OpenStream,
         (offset, data): (u64, &[u8]),
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let writer = match stream {
             OpenStream::Writing(writer) => writer,
@@ -219,7 +220,7 @@ impl Streams {
     }
 
     /// Refuses a write in place as a failed stream, because SQLite can still report success.
-    fn refuse_update(&self, name: String, reply: ReplyWrite) {
+    fn refuse_update(&self, name: String, reply: WriteReply) {
         let store = self.store.clone();
         spawn_worker("keepfs-write", move || {
             if let Some(Ok(sink)) = store.map(|it| it.begin(&name)) {

@@ -2,9 +2,10 @@
 
 use super::write::WriteArgs;
 use crate::mount::handles::HandleKind;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
-use fuser::{Errno, ReplyWrite, WriteFlags};
+use fuser::{Errno, WriteFlags};
 use std::sync::Arc;
 
 /// The arguments of COPY_FILE_RANGE.
@@ -32,7 +33,7 @@ impl Mount {
         self: &Arc<Self>,
         caller: Caller,
         args: &CopyArgs,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let handles = &self.core.handles;
         let (Some(from), Some(to)) = (handles.get(args.from), handles.get(args.to)) else {

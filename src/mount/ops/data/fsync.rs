@@ -32,8 +32,7 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
-    pub fn fsync(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyEmpty) {
+    pub(in crate::mount) fn fsync(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyEmpty) {
         if let Some(spooled) = self.core.view.spooled.get(ino) {
             return self.spool.sync(spooled, reply);
         }

@@ -3,11 +3,12 @@
 
 use crate::cluster::Failure;
 use crate::mount::handles::Handle;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::kernel::{Pages, errno};
 use crate::mount::pending::replies::is_killed;
 use crate::mount::{Caller, Mount};
 use crate::tree::{Command, Ino, SetAttributes, Stored, TimeOrStamp};
-use fuser::{Errno, ReplyWrite};
+use fuser::Errno;
 use std::sync::Arc;
 
 impl Mount {
@@ -22,7 +23,7 @@ impl Mount {
         handle: &Handle,
         offset: u64,
         data: &[u8],
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         // The process that changed the pages is unknown.
         let (ino, session, kernel) = (handle.ino, self.core.cluster.session(), Caller::KERNEL);
@@ -69,7 +70,7 @@ impl Mount {
 
     /// Fails a write-back and drops the pages. The kernel would otherwise mark them clean and keep
     /// serving them.
-    fn fail_write_back(self: &Arc<Self>, ino: Ino, errno: Errno, reply: ReplyWrite) {
+    fn fail_write_back(self: &Arc<Self>, ino: Ino, errno: Errno, reply: WriteReply) {
         reply.error(errno);
         self.flush_pages(Caller::KERNEL, ino, |_, _| ());
     }

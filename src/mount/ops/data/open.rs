@@ -20,8 +20,13 @@ use std::sync::atomic::Ordering;
 
 impl Mount {
     /// Handles an OPEN from any process but the inotify helper.
-    #[doc(hidden)]
-    pub fn open_in_turn(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {
+    pub(in crate::mount) fn open_in_turn(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        flags: i32,
+        reply: ReplyOpen,
+    ) {
         if is_history_inode(ino) {
             return self.history_open(caller, ino, flags, reply);
         }
@@ -29,8 +34,13 @@ impl Mount {
         self.inotify.admit_open(ino, flags, move || mount.open(caller, ino, flags, reply));
     }
 
-    #[doc(hidden)]
-    pub fn open(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, mut reply: ReplyOpen) {
+    pub(in crate::mount) fn open(
+        self: &Arc<Self>,
+        caller: Caller,
+        ino: Ino,
+        flags: i32,
+        mut reply: ReplyOpen,
+    ) {
         let is_squashed = self.core.cluster.squashes(caller.uid);
         if control::is_control(ino) {
             let uid = if is_squashed { NOBODY } else { caller.uid };
@@ -80,6 +90,21 @@ impl Mount {
         }
         // ESTALE makes the kernel resolve the path again and find the current file.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
+        self.open_by_kind(caller, attributes, flags, reply);
+    }
+
+    /// Opens an existing file that is no ticket, once the checks of `open` have passed.
+    fn open_by_kind(
+        self: &Arc<Self>,
+        caller: Caller,
+        attributes: Attributes,
+        flags: i32,
+        reply: ReplyOpen,
+    ) {
+        let ino = attributes.ino;
+        let writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
+        let writes_only = flags & libc::O_ACCMODE == libc::O_WRONLY;
+
         if attributes.kind == Kind::Stream {
             return self.streams.open(caller, attributes, flags, OpenReply::Open(reply));
         }
@@ -92,6 +117,7 @@ impl Mount {
         if !writes_only && self.core.handles.is_truncation_deferred_by(ino, caller.pid) {
             return self.open_after_truncation(caller, attributes, flags, reply);
         }
+
         match writable {
             true => self.open_for_writing(caller, attributes, flags, reply),
             false => self.open_file(caller, &attributes, flags, reply),
@@ -274,8 +300,13 @@ impl Mount {
 
     /// Handles FLUSH. Inspects the closing process only if the result depends on it, and then on
     /// another thread.
-    #[doc(hidden)]
-    pub fn flush(self: &Arc<Self>, caller: Caller, fh: u64, owner: LockOwner, reply: ReplyEmpty) {
+    pub(in crate::mount) fn flush(
+        self: &Arc<Self>,
+        caller: Caller,
+        fh: u64,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         handle.advance_to(Closing::Flushed);
 
@@ -437,8 +468,7 @@ impl Mount {
     }
 
     /// Handles RELEASE, which follows the close of an open file's last descriptor.
-    #[doc(hidden)]
-    pub fn last_close(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
+    pub(in crate::mount) fn last_close(self: &Arc<Self>, fh: u64, reply: ReplyEmpty) {
         let Some(handle) = self.core.handles.get(fh) else {
             // An earlier daemon may have handed over its locks, but not the handle.
             self.locks.unlock_handle(fh);

@@ -8,7 +8,7 @@ use crate::mount::ops::atomic::Occasion;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use crate::tree::history::Focus;
-use fuser::{Errno, ReplyData, ReplyLseek};
+use fuser::{Errno, ReplyData, ReplyLseek, Whence};
 use std::sync::Arc;
 
 /// The arguments of READ.
@@ -23,8 +23,13 @@ pub struct ReadArgs {
 }
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn read(self: &Arc<Self>, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
+    pub(in crate::mount) fn read(
+        self: &Arc<Self>,
+        ino: Ino,
+        fh: u64,
+        args: ReadArgs,
+        reply: ReplyData,
+    ) {
         let ReadArgs { offset, size, thread, into_cache } = args;
         let Some(handle) = self.core.handles.get(fh) else {
             return self.read_inherited(ino, fh, args, reply);
@@ -129,14 +134,15 @@ impl Mount {
         });
     }
 
-    #[doc(hidden)]
-    pub fn lseek(&self, ino: Ino, fh: u64, offset: i64, whence: i32, reply: ReplyLseek) {
-        let hole = match whence {
-            libc::SEEK_DATA => false,
-            libc::SEEK_HOLE => true,
-            _ => return reply.error(Errno::EINVAL),
-        };
-        let Ok(offset) = u64::try_from(offset) else { return reply.error(Errno::ENXIO) };
+    pub(in crate::mount) fn lseek(
+        &self,
+        ino: Ino,
+        fh: u64,
+        offset: u64,
+        whence: Whence,
+        reply: ReplyLseek,
+    ) {
+        let hole = whence == Whence::Hole;
         if is_snapshot_inode(ino) {
             return self.snapshots.lseek(ino, fh, offset, hole, reply);
         }
@@ -144,7 +150,7 @@ impl Mount {
             // After EINVAL, programs read the whole file instead, which builds the tree again.
             let past = self.past_views.get(&*self.core.cluster, at.view, &Focus::on_inode(at.ino));
             return match past.and_then(|past| past.tree.seek(at.ino, offset, hole).ok()) {
-                Some(Some(offset)) => reply.offset(offset as i64),
+                Some(Some(offset)) => reply.offset(offset),
                 Some(None) => reply.error(Errno::ENXIO),
                 None => reply.error(Errno::EINVAL),
             };
@@ -164,7 +170,7 @@ impl Mount {
             }
         };
         match found {
-            Ok(Some(offset)) => reply.offset(offset as i64),
+            Ok(Some(offset)) => reply.offset(offset),
             Ok(None) => reply.error(Errno::ENXIO),
             Err(errno) => reply.error(errno),
         }

@@ -7,12 +7,12 @@ use crate::mount::drafts::{Draft, Edit};
 use crate::mount::handles::Takeover;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::REQUEST_FILE;
-use crate::mount::kernel::device::WRITE_BYTES_MAX;
 use crate::mount::kernel::errno;
+use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount, MountCore, reply_empty};
 use crate::tree::{AllocateMode, Command, Ino, Reply, SessionId, Write, WritePosition};
-use fuser::{Errno, ReplyEmpty, ReplyWrite, WriteFlags};
+use fuser::{Errno, ReplyEmpty, WriteFlags};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,14 +26,13 @@ pub struct WriteArgs<'a> {
 }
 
 impl Mount {
-    #[doc(hidden)]
-    pub fn write(
+    pub(in crate::mount) fn write(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,
         fh: u64,
         args: WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
         if let Err(errno) = self.spool.admit_write(&handle) {
@@ -70,7 +69,7 @@ impl Mount {
         ino: Ino,
         handle: Arc<Handle>,
         args: WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let end = args.offset + args.data.len() as u64;
@@ -133,7 +132,7 @@ impl Mount {
         caller: Caller,
         handle: &Handle,
         args: &WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let ino = handle.ino;
         let session = self.core.cluster.session();
@@ -154,7 +153,7 @@ impl Mount {
         caller: Caller,
         handle: Arc<Handle>,
         args: WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let ino = handle.ino;
         let WriteArgs { offset, write_flags, flags, .. } = args;
@@ -177,7 +176,7 @@ impl Mount {
         fh: u64,
         draft: Arc<Draft>,
         args: &WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let WriteArgs { offset, write_flags, flags, .. } = *args;
         let ino = draft.handle.ino;
@@ -209,7 +208,7 @@ impl Mount {
         handle: Arc<Handle>,
         takeover: Takeover,
         args: &WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
         let WriteArgs { offset, write_flags, flags, .. } = *args;
         let ino = handle.ino;
@@ -236,25 +235,8 @@ impl Mount {
         ino: Ino,
         handle: Arc<Handle>,
         args: WriteArgs<'_>,
-        reply: ReplyWrite,
+        reply: WriteReply,
     ) {
-        self.write_rest(caller, ino, handle, args, 0, reply);
-    }
-
-    /// Submits what remains of a write after its first `done` bytes.
-    fn write_rest(
-        self: &Arc<Self>,
-        caller: Caller,
-        ino: Ino,
-        handle: Arc<Handle>,
-        args: WriteArgs<'_>,
-        done: u32,
-        reply: ReplyWrite,
-    ) {
-        let WriteArgs { offset, write_flags, flags, .. } = args;
-        let (piece, rest) = args.data.split_at(self.next_piece(args.data.len()));
-        let rest = rest.to_vec();
-
         let session = self.core.cluster.session();
         let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         if self.locks.is_unprotected(caller, ino, Some(&handle), session) {
@@ -276,7 +258,7 @@ impl Mount {
         };
         let clear_set_id = args.write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
             || truncation.is_some_and(|truncation| truncation.clear_set_id);
-        let data = piece.into();
+        let data = args.data.into();
         let lost = if clear_set_id { self.set_id_cleared_by_write(caller, ino) } else { 0 };
         let command = Command::Write(Write { ino, place, data, clear_set_id });
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
@@ -286,13 +268,7 @@ impl Mount {
                 if truncation.is_some() {
                     mount.note_emptied(ino);
                 }
-                if rest.is_empty() {
-                    return mount.finish_write(handle, done + length, reply);
-                }
-
-                let offset = offset + u64::from(length);
-                let args = WriteArgs { offset, data: &rest, write_flags, flags };
-                mount.write_rest(caller, ino, handle, args, done + length, reply);
+                mount.finish_write(handle, length, reply);
             }
             Ok(_) => reply.error(Errno::EIO),
             Err(failure) => {
@@ -308,20 +284,8 @@ impl Mount {
         });
     }
 
-    /// Returns how many of a write's bytes go into one entry. That is all of them, unless
-    /// COPY_FILE_RANGE has brought more than a replica may accept from an observer.
-    fn next_piece(&self, length: usize) -> usize {
-        if length <= WRITE_BYTES_MAX as usize || !self.core.cluster.is_observer() {
-            return length;
-        }
-
-        let tree = self.core.cluster.tree();
-        let mut programs = tree.members().iter().filter_map(|member| tree.program(member.id));
-        if programs.all(|it| it.accepts_write(length)) { length } else { WRITE_BYTES_MAX as usize }
-    }
-
     /// Answers a write that is committed.
-    fn finish_write(self: &Arc<Self>, handle: Arc<Handle>, length: u32, reply: ReplyWrite) {
+    fn finish_write(self: &Arc<Self>, handle: Arc<Handle>, length: u32, reply: WriteReply) {
         let ino = handle.ino;
         let is_ticket = matches!(handle.kind, HandleKind::Ticket);
         let finish = move |core: &Arc<MountCore>| match handle.direct {
@@ -341,7 +305,7 @@ impl Mount {
     }
 
     /// Fails a write to a regular file or ticket, and ends what depended on it.
-    fn fail_write(&self, handle: &Handle, errno: Errno, reply: ReplyWrite) {
+    fn fail_write(&self, handle: &Handle, errno: Errno, reply: WriteReply) {
         self.core.handles.on_write_failed(handle);
         if self.core.handles.holdings().unbound_ticket(handle.ino).is_none() {
             return reply.error(errno);
@@ -355,8 +319,7 @@ impl Mount {
         });
     }
 
-    #[doc(hidden)]
-    pub fn fallocate(
+    pub(in crate::mount) fn fallocate(
         self: &Arc<Self>,
         caller: Caller,
         ino: Ino,

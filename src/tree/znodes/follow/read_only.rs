@@ -4,7 +4,7 @@
 
 use crate::tree::access::exempt_from_file_rules;
 use crate::tree::txn::Txn;
-use crate::tree::{Ino, Op, Refusal, Tree};
+use crate::tree::{Command, Ino, Refusal, Tree};
 
 impl Tree {
     /// Returns whether the inode is `/zk` or below it, while the tree follows an ensemble.
@@ -20,43 +20,43 @@ impl Txn<'_> {
         if self.tree.is_followed_znode(ino) { Err(Refusal::NotPermitted) } else { Ok(()) }
     }
 
-    /// Returns `NotPermitted` if `op` would change a followed znode or a client's session.
-    pub fn check_following(&self, op: &Op<'_>) -> Result<(), Refusal> {
+    /// Returns `NotPermitted` if `command` would change a followed znode or a client's session.
+    pub fn check_following(&self, command: &Command) -> Result<(), Refusal> {
         if self.tree.following().is_none() {
             return Ok(());
         }
 
-        match *op {
-            Op::Znodes(_) => Err(Refusal::NotPermitted),
+        match *command {
+            Command::Znodes(_) => Err(Refusal::NotPermitted),
             // The mode and owner of `/zk` keep local users out, and are no part of a znode.
-            Op::SetAttributes { ino, .. } if self.tree.is_znode_root(ino) => Ok(()),
-            Op::Create(create) => self.check_not_followed(create.parent),
-            Op::Write(write) => self.check_not_followed(write.ino),
-            Op::Store(stored) => self.check_not_followed(stored.ino),
-            Op::Rename { from, to, .. } => {
+            Command::SetAttributes { ino, .. } if self.tree.is_znode_root(ino) => Ok(()),
+            Command::Create(ref create) => self.check_not_followed(create.parent),
+            Command::Write(ref write) => self.check_not_followed(write.ino),
+            Command::Store(ref stored) => self.check_not_followed(stored.ino),
+            Command::Rename { from, to, .. } => {
                 self.check_not_followed(from).and(self.check_not_followed(to))
             }
-            Op::Link { parent: ino, .. }
-            | Op::Unlink { parent: ino, .. }
-            | Op::RemoveDirectory { parent: ino, .. }
-            | Op::JoinQueue { directory: ino, .. }
-            | Op::SetAttributes { ino, .. }
-            | Op::Allocate { ino, .. }
-            | Op::DropSetId { ino, .. }
-            | Op::SetXattr { ino, .. }
-            | Op::RemoveXattr { ino, .. } => self.check_not_followed(ino),
+            Command::Link { parent: ino, .. }
+            | Command::Unlink { parent: ino, .. }
+            | Command::RemoveDirectory { parent: ino, .. }
+            | Command::JoinQueue { directory: ino, .. }
+            | Command::SetAttributes { ino, .. }
+            | Command::Allocate { ino, .. }
+            | Command::DropSetId { ino, .. }
+            | Command::SetXattr { ino, .. }
+            | Command::RemoveXattr { ino, .. } => self.check_not_followed(ino),
             // The commands that these run are checked in turn.
-            Op::AsOwner { .. }
-            | Op::Authored(_)
-            | Op::Attributed(_)
-            | Op::Replace(_)
-            | Op::Writer(_)
-            | Op::Publication(_)
-            | Op::Graft(_) => Ok(()),
-            Op::Lock(_)
-            | Op::DropTicket { .. }
-            | Op::Erase(_)
-            | Op::ConditionalBreak(_)
+            Command::AsOwner { .. }
+            | Command::Authored(_)
+            | Command::Attributed(_)
+            | Command::Replace(_)
+            | Command::Writer(_)
+            | Command::Publication(_)
+            | Command::Graft(_) => Ok(()),
+            Command::Lock(_)
+            | Command::DropTicket { .. }
+            | Command::Erase(_)
+            | Command::ConditionalBreak(_)
             | exempt_from_file_rules!() => Ok(()),
         }
     }

@@ -54,7 +54,7 @@ fn attendance_keeps_its_encoding() {
         (Attendance::Present { serving_since: 2 }, &[8, 3, 2][..]),
     ] {
         let command = ZnodeCommand::Attendance(change).to_command();
-        assert!(matches!(&command, Command::SetXattr { value, .. } if **value == *bytes));
+        assert_eq!(command.envelope().unwrap().value, bytes);
         assert_eq!(command.level(), 4);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::fixture::*;
 use super::random::{Dice, read_all, step};
+use crate::tree::level::QUOTA_LEVEL;
 use crate::tree::znodes::*;
 use crate::tree::*;
 

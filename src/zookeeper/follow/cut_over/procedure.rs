@@ -1,4 +1,4 @@
-//! The steps of `keepfs cut-over`.
+//! The steps of `keepfs zookeeper cut-over`.
 
 use super::local_servers::{self, Jvm};
 use super::logs::Logs;
@@ -141,9 +141,7 @@ fn check_readiness(
     });
 
     if readiness.offers.len() + view.down.len() < view.voters {
-        tell(
-            "warning: a replica is starting or of an earlier release: check its settings yourself",
-        );
+        tell("warning: a replica is starting: check its settings yourself");
     }
 
     let mut refusals = Vec::new();

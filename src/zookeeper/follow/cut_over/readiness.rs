@@ -2,8 +2,8 @@
 
 use super::refusal::Refusal;
 use crate::cluster::Cluster;
+use crate::cluster::Status;
 use crate::cluster::health::{ListenerFeature as Feature, ListenerOffer};
-use crate::cluster::history::FullStatus;
 use crate::tree::znodes::{Lifetime, Scheme};
 use crate::zookeeper::import::config::ZooConfig;
 use crate::zookeeper::settings::Settings;
@@ -20,7 +20,7 @@ const REPORT_POLL: Duration = Duration::from_millis(100);
 pub(crate) struct Readiness {
     /// What the znodes show that clients use.
     pub(super) needed: ListenerOffer,
-    /// By replica. Releases up to 0.1.4 do not say.
+    /// By replica.
     pub(super) offers: BTreeMap<String, ListenerOffer>,
 }
 
@@ -69,17 +69,13 @@ fn login_for(scheme: Scheme) -> Option<Feature> {
     }
 }
 
-/// Returns the replicas' offers, once those of this version have all reported.
+/// Returns the replicas' offers, once all that are reachable have reported.
 fn await_offers(cluster: &dyn Cluster) -> BTreeMap<String, ListenerOffer> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     loop {
-        let offers = FullStatus::of(cluster).health.listeners;
+        let offers = Status::examine(cluster).health.listeners;
         let members = cluster.status().members;
-        let own = members.iter().find(|it| it.is_self).and_then(|it| it.version.as_ref());
-
-        // A replica that has just joined has not declared its version yet.
-        let mut silent = members.iter().filter(|it| it.reachable && !offers.contains_key(&it.name));
-        let is_due = silent.any(|it| it.version.is_none() || it.version.as_ref() == own);
+        let is_due = members.iter().any(|it| it.reachable && !offers.contains_key(&it.name));
         if !is_due || Instant::now() >= deadline {
             return offers;
         }

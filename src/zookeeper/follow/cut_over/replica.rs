@@ -3,7 +3,7 @@
 use super::refusal::Refusal;
 use crate::cluster::Cluster;
 use crate::cluster::following::{Digests, EnsembleMember, FollowStatus};
-use crate::cluster::graft::explain;
+use crate::edits::graft::explain;
 use crate::error::Error;
 use crate::limits::CUT_OVER_BYTES_MAX;
 use crate::tree::Zxid;

@@ -45,7 +45,7 @@ pub struct Received {
 
 impl Host {
     pub fn new() -> Host {
-        let cluster = Fixture::new();
+        let cluster = Fixture::new().at_level_4();
         let gateway = Gateway::new(Settings::default(), None, CONNECTIONS_MAX);
         let lease = Some(cluster.gateway);
         Host {

@@ -17,6 +17,8 @@ fn host_with_long_path() -> (Host, String) {
     let mut host = Host::new();
     host.cluster.checks_invariants = false;
     host.wait(100);
+    // The gateway has given up the session that it inherited.
+    host.cluster.client = host.cluster.connect();
 
     let name = format!("/{}", "x".repeat(PATH_BYTES / DEPTH - 1));
     let creations = (1..=DEPTH).map(|depth| fixture::create(&name.repeat(depth)));
@@ -72,7 +74,6 @@ fn the_end_of_a_large_session_reaches_every_watcher() {
 #[test]
 fn a_large_session_is_closed_when_its_last_znode_is_gone() {
     let mut host = Host::new();
-    host.cluster = fixture::Fixture::new().at_level_4();
     let (id, _) = host.open();
     let creations = vec![create(CREATE, "/e", "world", 3); WORK_IN_ONE_ENTRY_MAX + 1];
     host.call(id, multi(MULTI, &creations));

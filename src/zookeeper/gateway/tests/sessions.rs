@@ -3,7 +3,7 @@
 use super::host::*;
 use crate::cluster::Failure;
 use crate::tree::SessionId;
-use crate::tree::znodes::tests::fixture::{self, Fixture};
+use crate::tree::znodes::tests::fixture;
 use crate::tree::znodes::{Attendance, ZnodeCommand};
 use crate::util::rules::Rule;
 use crate::zookeeper::gateway::{ConnectionId, Context, Gateway, TICK};
@@ -49,9 +49,10 @@ fn a_lost_quorum_closes_connections_but_expires_no_session() {
     assert!(!host.is_open(id));
     host.has_quorum = true;
     host.wait(4000);
-    assert!(host.is_alive(session));
-    host.wait(200);
-    assert!(!host.is_alive(session));
+
+    // The reaper times it from here on.
+    let state = host.cluster.tree.znodes().session(session).unwrap();
+    assert_ne!(state.gateway, host.cluster.gateway);
 }
 
 #[test]
@@ -78,6 +79,7 @@ fn nothing_is_sent_without_a_recent_pulse() {
     assert_eq!(host.call(id, ping()).error, 0);
 
     host.wait(100);
+    host.cluster.client = host.cluster.connect();
     host.cluster.run([fixture::create("/a")]).unwrap();
     host.send(id, &[ping()]);
     host.wait(10_000);
@@ -143,6 +145,7 @@ fn events_do_not_keep_a_silent_session() {
     let (id, session) = host.open();
     host.call(id, read(EXISTS, "/a", true));
     host.wait(3000);
+    host.cluster.client = host.cluster.connect();
     host.cluster.run([fixture::create("/a")]).unwrap();
     assert_eq!(host.xids(id), [EVENT]);
 
@@ -153,7 +156,6 @@ fn events_do_not_keep_a_silent_session() {
 #[test]
 fn a_gateway_without_answers_leaves_its_sessions_to_the_reaper() {
     let mut host = Host::new();
-    host.cluster = Fixture::new().at_level_4();
     host.open();
     host.wait(600);
     host.answers_pulses = false;
@@ -235,8 +237,7 @@ fn a_gateway_with_only_long_timeouts_keeps_itself_present_between_late_answers()
     let mut host = Host::new();
     let settings = Settings { min_session_timeout: Duration::from_secs(40), ..Settings::default() };
     host.gateway = Gateway::new(settings, None, CONNECTIONS_MAX);
-    // At this level the gateway gives up the fixture's session, whose timeout is short.
-    host.cluster = Fixture::new().at_level_4();
+    // The gateway gives up the fixture's session, whose timeout is short.
     host.open();
     host.wait(600);
     host.answers_pulses = false;
@@ -280,7 +281,6 @@ fn a_pulse_lasts_for_a_tenth_of_a_long_timeout() {
 #[test]
 fn an_absent_gateway_sends_nothing_until_it_has_reported_back() {
     let mut host = Host::new();
-    host.cluster = Fixture::new().at_level_4();
     let (id, _) = host.open();
     host.wait(100);
 
@@ -295,7 +295,6 @@ fn an_absent_gateway_sends_nothing_until_it_has_reported_back() {
 #[test]
 fn a_gateway_gives_up_only_the_sessions_that_it_inherits() {
     let mut host = Host::new();
-    host.cluster = Fixture::new().at_level_4();
     let inherited = host.cluster.client.session;
     let (_, own) = host.open();
     host.wait(4200);
@@ -308,7 +307,6 @@ fn a_gateway_gives_up_only_the_sessions_that_it_inherits() {
 #[test]
 fn a_gateway_that_has_a_lease_but_does_not_serve_gives_up_its_sessions() {
     let mut host = Host::new();
-    host.cluster = Fixture::new().at_level_4();
     let (id, session) = host.open();
     let is_given_up = |host: &Host| {
         let znodes = host.cluster.tree.znodes();

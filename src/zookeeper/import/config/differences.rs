@@ -3,10 +3,11 @@
 use crate::limits::{
     ACL_BYTES_MAX, EPHEMERALS_MAX, ZOOKEEPER_RESPONSE_BYTES_MAX, ZOOKEEPER_SESSIONS_MAX,
 };
-use crate::util::{escape, size};
+use crate::util::escape;
 use crate::zookeeper::import::Progress;
 use crate::zookeeper::import::convert::Inventory;
 use crate::zookeeper::settings::Settings;
+use bytesize::ByteSize;
 
 /// Warns of each difference that the data shows to matter. A limit is named once the data has
 /// reached half of it.
@@ -40,8 +41,8 @@ pub(super) fn report(inventory: &Inventory, settings: &Settings, progress: &dyn 
         warn(format!(
             "the names of the children of {} take {}; keepfs lists at most {}",
             listing.subject,
-            size::bytes(listing.amount),
-            size::bytes(ZOOKEEPER_RESPONSE_BYTES_MAX as u64)
+            ByteSize(listing.amount),
+            ByteSize(ZOOKEEPER_RESPONSE_BYTES_MAX as u64)
         ));
     }
     let owner = &inventory.most_ephemerals;

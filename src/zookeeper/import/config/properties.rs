@@ -57,12 +57,12 @@ impl Properties {
         }
         let bytes = File::open(path).and_then(|file| input::read(file, SETTINGS_BYTES_MAX));
         let bytes = bytes.map_err(Error::file("read", path))?;
-        input::refuse_wide(&bytes).map_err(invalid)?;
         if bytes.contains(&0) {
-            return Err(invalid("this is not a text file; give the path of zoo.cfg".into()));
+            return Err(invalid("this is not UTF-8 text; give zoo.cfg, saved as UTF-8".into()));
         }
-        let latin1 = |_| bytes.iter().copied().map(char::from).collect();
-        let text = input::decode(&bytes).map_or_else(latin1, str::to_owned).replace("\r\n", "\n");
+
+        // A comment may be in any encoding. A value must not change unnoticed: it may be a path.
+        let text = input::without_bom(&String::from_utf8_lossy(&bytes)).replace("\r\n", "\n");
         let mut lines = text.split(['\n', '\r']).map(str::trim_start).zip(1..);
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
@@ -74,6 +74,10 @@ impl Properties {
                 part = lines.next().map_or("", |(next, _)| next);
             }
             line.push_str(part);
+            if line.contains(char::REPLACEMENT_CHARACTER) {
+                return Err(invalid(input::not_utf8(number)));
+            }
+
             let property = parse_line(&line, format!("{}:{number}", path.display()))
                 .ok_or_else(|| invalid(format!("line {number} has an invalid \\u escape")))?;
             self.set(property);

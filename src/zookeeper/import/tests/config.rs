@@ -137,6 +137,14 @@ fn every_spelling_of_a_property_is_read() {
 }
 
 #[test]
+fn a_value_that_is_not_utf8_is_refused() {
+    let source = Source::with(&[]);
+    let error = translate(&source, b"clientPort=2181\r\ndataLogDir=/caf\xe9").unwrap_err();
+
+    assert_contains(&error, "zoo.cfg: line 2 is not UTF-8");
+}
+
+#[test]
 fn bad_and_refused_settings_are_named() {
     let source = Source::with(&[]);
     for (text, expected) in [
@@ -151,7 +159,7 @@ fn bad_and_refused_settings_are_named() {
         ("enforce.auth.enabled=true", "needs enforce.auth.schemes"),
         ("dataLogDir=/nonexistent", "give --logs DIR"),
         ("x=c:\\users", "line 1 has an invalid \\u escape"),
-        ("a\0=\0", "UTF-16"),
+        ("a\0=\0", "zoo.cfg: this is not UTF-8 text"),
         (&"#".repeat(2 << 20), "too large"),
     ] {
         assert_contains(&translate(&source, text).unwrap_err(), expected);

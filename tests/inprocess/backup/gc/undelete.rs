@@ -124,11 +124,11 @@ fn pruned_without_c() -> (BackupCluster, Manifest, Vec<u8>, Vec<PathBuf>) {
 /// B20, B24, B30: an earlier prune record does not delete the packs of a rebuilt snapshot.
 #[test]
 fn an_earlier_prune_does_not_delete_a_rebuilt_snapshot() {
-    let (world, first, file, packs) = pruned_without_c();
-    let held = Some(Note { at: first.finished.clone(), by: "a".into() });
+    let (world, mut first, file, packs) = pruned_without_c();
+    first.rebuilt = true;
+    first.held = Some(Note { at: first.finished.clone(), by: "a".into() });
     // A rebuilt snapshot is ordered by its time, and `read` returns the newest.
-    let finished = world.manifests()[0].finished.clone();
-    let first = Manifest { rebuilt: true, held, finished, ..first };
+    first.finished = world.manifests()[0].finished.clone();
     let recorded =
         NewSnapshot { name: first.name(), size: Some(first.bytes), manifest: first.to_json() };
     world.catalog.record("web1", recorded).unwrap();

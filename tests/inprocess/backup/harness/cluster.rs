@@ -8,7 +8,7 @@ use keepfs::backup::engine::Engine;
 use keepfs::backup::model::credentials::Credentials;
 use keepfs::backup::model::manifest::Manifest;
 use keepfs::backup::{Backup, BackupConfig, RusticEngine};
-use keepfs::cluster::streams::{StreamSink, StreamStore};
+use keepfs::backup_api::streams::{StreamSink, StreamStore};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, mpsc};

@@ -2,7 +2,7 @@
 
 use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually, put, wait};
 use keepfs::backup::file_id::FileId;
-use keepfs::cluster::streams::StreamStore;
+use keepfs::backup_api::streams::StreamStore;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::inprocess::backup::real_replicas::{
 use keepfs::backup::catalog::{Catalog, NewSnapshot};
 use keepfs::backup::model::manifest::{Manifest, Note, State};
 use keepfs::backup::repair::rebuild::{Action, Step};
-use keepfs::cluster::streams::StreamStore;
+use keepfs::backup_api::streams::StreamStore;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -208,7 +208,9 @@ fn a_lost_catalog_is_rebuilt_from_the_backup_disks() {
     let (catalog, before) = (replicas[1].catalog(), manifests(&replicas[1]));
     assert_eq!(before.iter().map(|it| it.rebuilt).collect::<Vec<_>>(), [true, true, false]);
     for finished in ["2002-01-01T00:00:00Z", "2001-01-01T00:00:00Z", "2003-01-01T00:00:00Z"] {
-        let old = Manifest { finished: finished.into(), held: None, ..before[0].clone() };
+        let mut old = before[0].clone();
+        old.finished = finished.into();
+        old.held = None;
         let recorded = NewSnapshot { name: old.name(), size: None, manifest: old.to_json() };
         assert!(catalog.record("web1", recorded).is_ok());
     }

@@ -7,7 +7,7 @@ mod rustic;
 
 use super::harness::cluster::{BackupCluster, bytes};
 use crate::support::has_programs;
-use keepfs::cluster::streams::StreamStore;
+use keepfs::backup_api::streams::StreamStore;
 use std::path::Path;
 use std::process::{Command, Output};
 

@@ -181,6 +181,9 @@ fn variant_count<T: bincode::Decode<()>>() -> u64 {
             allowed: AllowedEnumVariants::Range { max, .. },
             ..
         }) => u64::from(*max) + 1,
+        Err(DecodeError::UnexpectedVariant {
+            allowed: AllowedEnumVariants::Allowed(tags), ..
+        }) => tags.len() as u64,
         _ => panic!("the type is not an enum"),
     }
 }

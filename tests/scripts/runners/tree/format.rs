@@ -35,6 +35,7 @@ pub fn outcome(tree: &Tree, outcome: &Outcome) -> String {
         Ok(Reply::Written { offset, length }) => format!("written {length} at {offset}"),
         Ok(Reply::Granted { ino, token }) => format!("granted #{ino}, token {token}"),
         Ok(Reply::Queued { ino, waiter }) => format!("queued #{ino}, waiter {waiter}"),
+        Ok(other) => format!("{other:?}"),
     };
     let mut printed = reply + "\n";
     for it in &outcome.changes {
@@ -79,6 +80,7 @@ fn change(tree: &Tree, change: &Change) -> String {
         Change::Programs => "programs".to_string(),
         Change::Level { level } => format!("level {level}"),
         Change::Members => "members".into(),
+        other => format!("{other:?}"),
     }
 }
 

@@ -42,7 +42,7 @@ fn a_bucket_stores_a_copy_serves_repairs_and_is_repaired() {
     let with_bucket = |script: &str| {
         format!(
             "{LOGIN}; u={url}; r=$u/keep/repository/$(s3 $u/keep/node/web); d=$s/../data
-             export RESTIC_PASSWORD=$($k backup password web --at $a) RESTIC_REPOSITORY=s3:$r
+             export RESTIC_PASSWORD=$($k backup key password web --at $a) RESTIC_REPOSITORY=s3:$r
              restic() {{ command restic --no-lock --no-cache \"$@\"; }}; {script}"
         )
     };

@@ -15,7 +15,7 @@ health() { backup status "$1" --verbose | sed -n 's/^health = //p' || :; }
 # Prunes node $1, and prints how many of its snapshots go.
 going() { backup prune "$1" >/dev/null; grep -c ^goes "$nodes/$1/prune" || :; }
 # Runs restic as a client of node $1.
-as_client() { (eval "$(backup restic "$1")"; restic --no-cache -q "${@:2}"); }
+as_client() { (eval "$(backup key restic "$1")"; restic --no-cache -q "${@:2}"); }
 # Has host $1, or else `o`, do its background work now.
 catch_up() {
     echo '{"version": 1, "verb": "testing.catch_up"}' | nc -NU "${1:-o}.data/control" | grep -q '"ok"'

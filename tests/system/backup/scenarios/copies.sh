@@ -18,7 +18,7 @@ state() {
 is_ok() { [ "$(state "$1" "$2")" = ok ]; }
 # Runs stock restic on the directory $2, which is a copy of node $1.
 stock() {
-    [ -e "$1.password" ] || backup password "$1" >"$1.password"
+    [ -e "$1.password" ] || backup key password "$1" >"$1.password"
     timeout 30 restic -q --no-cache --no-lock -p "$1.password" -r "${@:2}"
 }
 # Stores random bytes in node $1 and in the file $2, and prints the snapshot's name.

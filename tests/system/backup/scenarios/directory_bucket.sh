@@ -21,7 +21,7 @@ mount --bind disk staged/nas
 mount --move staged srv
 store db seq 20
 soon is_copied db
-export RESTIC_PASSWORD=$(backup password db) RESTIC_REPOSITORY=disk/repository/$(cat disk/node/db)
+export RESTIC_PASSWORD=$(backup key password db) RESTIC_REPOSITORY=disk/repository/$(cat disk/node/db)
 restic -q --no-cache check --read-data
 restic -q --no-cache dump latest /backup | cmp - <(seq 20)
 equal "$(find disk -mindepth 1 -perm /077)" ''

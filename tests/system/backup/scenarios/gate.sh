@@ -31,7 +31,7 @@ by_zookeeper() {
 zk = kazoo.client.KazooClient("127.0.0.1:2181", auth_data=[("digest", sys.argv[1])])
 zk.start()
 zk.set(sys.argv[2], sys.stdin.buffer.read())' \
-        "$(backup login $cell)" /backup/node/$cell/backup <$cell.d/data
+        "$(backup key login $cell)" /backup/node/$cell/backup <$cell.d/data
 }
 by_run() { backup run $cell; }
 by_restic() { as_client $cell backup "$work/$cell.d"; }

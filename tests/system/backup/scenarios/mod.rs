@@ -231,15 +231,6 @@ fn a_prune_fails_no_node_whose_deliveries_are_good() {
     }
 }
 
-/// B34
-#[test]
-fn deliveries_keep_their_verdict_through_an_upgrade() {
-    if has_programs(&["faketime", "nc"]) && Release::V0_1_7.is_built() {
-        let release = || format!("RELEASE={}", quoted(&Release::V0_1_7.program()));
-        run_on(&["observer"], "../backup/scenarios/delivery_upgrade", &release);
-    }
-}
-
 /// B34, B61, B62
 #[test]
 fn a_restore_mixes_no_two_copies_of_a_directory() {
@@ -268,10 +259,18 @@ fn a_run_in_a_new_directory_is_not_taken_for_the_last() {
 
 /// B63
 #[test]
-fn a_script_under_store_works_beside_0_1_8() {
-    let release = || format!("RELEASE={}", quoted(&Release::V0_1_8.program()));
-    if Release::V0_1_8.is_built() {
+fn a_script_under_store_works_beside_0_1_9() {
+    let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
+    if Release::V0_1_9.is_built() {
         run_on(&["observer", "replica"], "../backup/scenarios/store_mixed", &release);
+    }
+}
+
+#[test]
+fn restores_reports_and_manifests_work_beside_0_1_9() {
+    let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
+    if Release::V0_1_9.is_built() {
+        run_on(&["replica"], "../backup/scenarios/mixed_releases", &release);
     }
 }
 
@@ -432,14 +431,6 @@ fn a_new_machine_id_alone_makes_no_clone() {
 fn a_host_is_not_taken_for_another_of_its_name() {
     if has_programs(&["restic"]) {
         run("observer", "namesakes");
-    }
-}
-
-#[test]
-fn a_former_owner_of_a_name_restores_its_snapshots_of_0_1_8() {
-    let release = || format!("RELEASE={}", quoted(&Release::V0_1_8.program()));
-    if Release::V0_1_8.is_built() {
-        run_on(&["observer"], "../backup/scenarios/namesakes_upgrade", &release);
     }
 }
 

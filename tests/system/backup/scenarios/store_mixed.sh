@@ -1,9 +1,8 @@
-# `store` runs a script on `h` while the other hosts have release 0.1.8.
+# `store` runs a script on `h` while the other hosts have release 0.1.9.
 . "$here/../backup/scenarios/stored_scripts.sh"
 directories db
 script='echo 1 >a; sleep 3; [ -z "${down-}" ] && echo 2 >b'
 
-fails_with 'older than 0.1.9' store db "$script"
 restart
 
 store db "$script" 2>/dev/null

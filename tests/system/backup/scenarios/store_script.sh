@@ -4,7 +4,7 @@ directories db streams commits anew users jobs settings
 
 # The directory is the script's alone, and keeps its files and directories through a pause.
 store db '[ -z "$(ls -A)" ] && mkdir day && echo 1 >day/a && sleep 3 && echo 2 >>day/a && cp day/a b' 2>said
-grep -q 'stored 8 bytes as db@.* on .*o' said
+grep -q 'stored 8 B as db@.* on .*o' said
 equal "$(states db) $(restored db)" 'complete b:1 b:2 day/a:1 day/a:2'
 is_empty db
 equal "$(echo in | store streams 'cat >input; echo out; echo $KEEPFS_BACKUP_DIR' 2>/dev/null | xargs)" \

@@ -134,7 +134,9 @@ fn inputs_have_limits_and_pasted_tokens_work() {
         r"$k key > $s.key; sed -i '1s/^/\xef\xbb\xbf/; s/$/\r/' $s.key; $k key rotate begin $s.key",
     );
     runs.sh(r#"token=$($k token --at $a --role mount --ttl '1 hour')
-        $k ls --cluster $'\xef\xbb\xbf'" \"$token\" " --state $s.state --name pasted / | grep -x backup"#);
+        $k ls --cluster $'\xef\xbb\xbf'" $token " --state $s.state --name pasted / | grep -x backup
+        $k ls --cluster "'$token'" --state $s.state / 2> $s.error && exit 1
+        grep 'invalid or incomplete token' $s.error"#);
     runs.sh("$k lock --timeout 1m30s --grace 500ms $a/lck true
         mkdir $a/e; $k role $a/e ephemeral --lease 5m; $k role $a/e | grep -- '--lease 300'");
 }

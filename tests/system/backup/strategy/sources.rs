@@ -55,7 +55,7 @@ fn a_source_that_has_shrunk_is_suspect_until_it_is_accepted() {
         }
         runs.fails(ACCEPT, "nothing to accept");
         runs.sh("echo new > $s/one");
-        runs.fails(RUN, "has shrunk from 98 KiB");
+        runs.fails(RUN, "has shrunk from 97.7 KiB");
         runs.fails(RUN, "keepfs backup accept");
         assert_eq!(size(target), "100000");
         runs.sh("echo yes > $a$n/prune");

@@ -72,7 +72,7 @@ fn exclude_files_and_tags_leave_entries_out() {
     runs.sh("$k backup check --at $a | grep 'line 5: its prefix'");
     for (change, error) in [
         ("echo '[z-a]' > $s.list", "line 1: this is not a valid"),
-        ("echo one | iconv -t UTF-16 > $s.list", "UTF-16"),
+        ("echo one | iconv -t UTF-16 > $s.list", "not UTF-8"),
         ("truncate -s 2M $s.list", "too large"),
         ("rm $s.list", "No such file"),
         ("mkfifo $s.list", "not a regular file"),

@@ -388,7 +388,7 @@ fn users_cannot_delete_or_forge_backups() {
             repository.join("config").exists()
         });
         streams.sh(&format!(
-            "RESTIC_PASSWORD=$({} backup password --at $a web2) \
+            "RESTIC_PASSWORD=$({} backup key password --at $a web2) \
              restic --no-cache -r {} dump latest /backup | cmp - $f",
             support::KEEPFS,
             repository.display()

@@ -22,7 +22,7 @@ const SHOW: &str = r#"
     cat $a/file $a$n/backup $a$n/strategy; head -n 1 $a$n/paused
     wc -c < $a/large; $k role $a/gpu | grep -c 3
     getfattr --only-values -n user.keepfs.root_squash $a; $k limits --at $a --json | grep -c 4321
-    $k backup password web --at $a
+    $k backup key password web --at $a
     cat $a$n/snapshots/2*/manifest | grep -c '"held"'"#;
 
 /// Returns the settings of a cluster that saves its tree often, and has `bucket`.
@@ -57,7 +57,7 @@ fn production(bucket: &Server) -> BackupFixture {
     old.sh(FILL);
     let tree = wait_for_saved(&old, "file");
 
-    old.sh("$k backup hold web@latest --at $a; $k backup password web --rotate --at $a");
+    old.sh("$k backup hold web@latest --at $a; $k backup key password web --rotate --at $a");
     let dump = old.sh("echo dump > $a$n/backup; ls $a$n/snapshots | grep -v latest | tail -c 9");
     wait_for_manifest(bucket, &tree);
     wait_for_manifest(bucket, &dump);

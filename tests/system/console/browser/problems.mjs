@@ -67,7 +67,7 @@ await run({
   },
 
   async 'the snapshot of a restic client shows its host as text'() {
-    await sh(`mkdir $a/backup/node/app; eval "$(keepfs backup restic app --at $a)"
+    await sh(`mkdir $a/backup/node/app; eval "$(keepfs backup key restic app --at $a)"
       restic --no-cache -q backup --host '<b>pod' one`);
 
     const page = await login(hosts[0], 'admin', '/backups?node=app');

@@ -1,4 +1,4 @@
-//! `keepfs cut-over` from three of Debian's ZooKeeper servers.
+//! `keepfs zookeeper cut-over` from three of Debian's ZooKeeper servers.
 
 use crate::support::cluster::{Cluster, quoted};
 use crate::support::shell::ScriptResult;

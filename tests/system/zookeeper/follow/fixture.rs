@@ -9,7 +9,7 @@ use std::path::Path;
 
 pub fn try_import(config: &Path, data: &Path) -> ScriptResult {
     let script =
-        format!("{KEEPFS} import zookeeper {} --follow --data {}", quoted(config), quoted(data));
+        format!("{KEEPFS} zookeeper import {} --follow --data {}", quoted(config), quoted(data));
     try_sh(&script, WAIT_TIMEOUT)
 }
 

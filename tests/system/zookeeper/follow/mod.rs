@@ -1,4 +1,4 @@
-//! `keepfs import zookeeper --follow`, and the cluster that follows Debian's ZooKeeper.
+//! `keepfs zookeeper import --follow`, and the cluster that follows Debian's ZooKeeper.
 
 pub mod fixture;
 
@@ -131,16 +131,18 @@ fn check_busy_port_after_cut_over(mut cluster: Cluster, mut zookeeper: Ensemble)
     cluster.replicas[0].wait_ready();
 
     wait_until_current(&cluster, 0, &zookeeper);
-    let refused =
-        cluster.try_sh(&format!("{KEEPFS} cut-over --wait --fewer-replicas --at $a"), WAIT_TIMEOUT);
+    let refused = cluster.try_sh(
+        &format!("{KEEPFS} zookeeper cut-over --wait --fewer-replicas --at $a"),
+        WAIT_TIMEOUT,
+    );
     assert!(
         refused.code == Some(1) && refused.err.contains("set zookeeper_skip_acl"),
         "{refused:?}"
     );
     zookeeper.servers.iter_mut().for_each(|server| server.kill());
 
-    let _command =
-        cluster.background(&format!("{KEEPFS} cut-over --force --fewer-replicas --at $a"));
+    let _command = cluster
+        .background(&format!("{KEEPFS} zookeeper cut-over --force --fewer-replicas --at $a"));
     eventually("the status names the busy port", WAIT_TIMEOUT, || {
         let status = cluster.replicas[0].status().unwrap_or_default();
         status["closed_listener"]["reason"].as_str().is_some_and(|it| it.contains(&address))

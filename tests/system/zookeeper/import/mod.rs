@@ -1,4 +1,4 @@
-//! `keepfs import zookeeper` on data that Debian's ZooKeeper wrote.
+//! `keepfs zookeeper import` on data that Debian's ZooKeeper wrote.
 
 pub(super) mod load;
 mod rehearsal;
@@ -22,7 +22,7 @@ const QUICK_LOGS: &str = "preAllocSize=64\nforceSync=no\n";
 
 fn try_import(zookeeper: &Ensemble, member: usize, data: &Path) -> ScriptResult {
     let (config, data) = (quoted(&zookeeper.config(member)), quoted(data));
-    try_sh(&format!("{KEEPFS} import zookeeper {config} --data {data}"), WAIT_TIMEOUT)
+    try_sh(&format!("{KEEPFS} zookeeper import {config} --data {data}"), WAIT_TIMEOUT)
 }
 
 /// Imports a member's data, checks that it stays unchanged, and returns the path of the settings.
@@ -252,7 +252,7 @@ fn a_refused_import_leaves_nothing() {
     zookeeper.servers[0].kill();
     assert_fails(try_import(&zookeeper, 0, &source.join("data")), "is inside ZooKeeper's");
     let (config, target) = (quoted(&zookeeper.config(0)), quoted(&data));
-    let to_full_disk = format!("{KEEPFS} import zookeeper {config} --data {target} > /dev/full");
+    let to_full_disk = format!("{KEEPFS} zookeeper import {config} --data {target} > /dev/full");
     assert_fails(try_sh(&to_full_disk, WAIT_TIMEOUT), "No space left");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
 
@@ -277,7 +277,7 @@ fn a_refused_import_leaves_nothing() {
 fn a_directory_in_place_of_the_settings_is_explained() {
     let dir = tempfile::tempdir().unwrap();
     let mut import = Command::new(KEEPFS);
-    import.args(["import", "zookeeper", ".", "--data", "new"]).current_dir(dir.path());
+    import.args(["zookeeper", "import", ".", "--data", "new"]).current_dir(dir.path());
     let error = String::from_utf8(import.output().unwrap().stderr).unwrap();
     assert!(error.contains("give the path of zoo.cfg"), "{error}");
 }

@@ -20,7 +20,7 @@ fn a_running_ensemble_can_only_be_rehearsed() {
     let dir = tempfile::tempdir().unwrap();
     let trial = quoted(&dir.path().join("trial"));
     let config = quoted(&zookeeper.config(leader));
-    let rehearse = format!("{KEEPFS} import zookeeper {config} --data {trial} --rehearse");
+    let rehearse = format!("{KEEPFS} zookeeper import {config} --data {trial} --rehearse");
     let rehearsed = try_sh(&rehearse, WAIT_TIMEOUT);
     assert_eq!(rehearsed.code, Some(0), "{}", rehearsed.err);
     let settings = dir.path().join("trial.toml");

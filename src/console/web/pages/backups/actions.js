@@ -20,10 +20,7 @@ export function runButton(node, only) {
   const all = node.tasks.filter((task) => task.runnable).map((task) => task.source);
   if (!isAdmin() || all.length === 0) return null;
   const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
-  // Replicas before 0.1.7 know only `auto`, which means all tasks unless one has that name.
-  const hasAuto = node.tasks.some((task) => task.source.strategy === 'auto');
-  const everything = hasAuto ? 'all tasks' : 'auto';
-  const strategy = only ?? (hasOneStrategy ? all[0].strategy : everything);
+  const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'all tasks');
   const named = all.filter((source) => source.strategy === strategy);
   const onclick = () => confirmRun(node, strategy, named.length > 0 ? named : all);
   const disabled = Boolean(node.running?.started) || !hostStatus().quorum;

@@ -1,0 +1,9 @@
+//! What the other front ends know of backups. They may not import `backup`, which implements these
+//! traits and shares these formats.
+
+pub(crate) mod backup_files;
+pub(crate) mod backups;
+pub(crate) mod delivered_files;
+pub mod snapshots;
+pub mod streams;
+pub(crate) mod tar_header;
