@@ -248,7 +248,8 @@ impl Observer {
     /// is accepted, and the status reports no quorum.
     ///
     /// # Errors
-    /// Those of [`Observer::check`]; or no replica was reached in time, and there is no cache.
+    /// Those of [`Observer::check`]; or no replica was reached in time, and there is no cache; or
+    /// a member older than 0.1.9 holds the cluster's feature level back.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<bool, Error> {
         self.wait_until_ready_within(timeout, Duration::MAX)
     }
@@ -268,6 +269,11 @@ impl Observer {
             return Ok(readiness == Readiness::Current);
         }
         let (view, connect_error) = (shared.seen.lock().clone(), shared.connect_error());
+        // A replica of this release would have raised the level by now.
+        if let Some(low_level) = view.low_level {
+            return Err(Error::Other(low_level.to_string()));
+        }
+
         let disconnected_for = Duration::from_nanos(clock::now().saturating_sub(view.since));
         // While a snapshot is being fetched, there is neither a connection nor a connect error.
         let is_disconnected = !shared.has_followed.load(Ordering::Acquire)

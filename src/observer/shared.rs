@@ -16,7 +16,7 @@ use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::session::signals::Silence;
 use crate::tree::projection::Wanted;
-use crate::tree::{Command, Ino, Name, ReplicaId, SessionId, Tree, Zxid};
+use crate::tree::{BASE_LEVEL, Command, Ino, Level, Name, ReplicaId, SessionId, Tree, Zxid};
 use crate::util::mailbox::Mailbox;
 use crossbeam_channel::Sender;
 use parking_lot::{Condvar, Mutex, RwLock};
@@ -107,6 +107,22 @@ pub struct ClusterView {
     pub waiting: usize,
     /// The number of times the observer has started following a replica.
     pub moves: u64,
+    /// Set while the cluster has a quorum, but too low a level for this release.
+    pub low_level: Option<LowLevel>,
+}
+
+/// A feature level below [`BASE_LEVEL`]. An observer takes such a cluster for unavailable.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the cluster has feature level {0}, because a member last ran a keepfs older than 0.1.9: \
+     upgrade that member to 0.1.9 first, or any replica to this release"
+)]
+pub struct LowLevel(Level);
+
+impl LowLevel {
+    pub fn of(tree: &Tree) -> Option<LowLevel> {
+        (tree.level() < BASE_LEVEL).then(|| LowLevel(tree.level()))
+    }
 }
 
 /// The connection to the followed replica.

@@ -3,7 +3,7 @@
 use super::shared::{ClusterView, Readiness, Shared};
 use crate::cluster::disk_stalls::DiskHealth;
 use crate::cluster::{MemberStatus, Status, clock};
-use crate::tree::{BASE_LEVEL, Member, ReplicaId};
+use crate::tree::{Member, ReplicaId};
 use std::sync::atomic::Ordering;
 
 /// Builds the status from local state. Never waits for a replica.
@@ -72,16 +72,10 @@ pub(super) fn can_commit(shared: &Shared) -> bool {
     !shared.has_failed() && has_quorum(&shared.seen.lock())
 }
 
-/// Returns why this host cannot write although the followed replica has a quorum, if it cannot.
+/// Returns the outage that the followed replica reports despite its quorum, if any.
 pub(super) fn disk_health(shared: &Shared) -> DiskHealth {
-    let level = shared.tree.read().level();
-    let is_too_low = level < BASE_LEVEL && shared.readiness() == Readiness::Current;
-    let too_low = is_too_low.then(|| {
-        format!("the cluster has feature level {level}, not {BASE_LEVEL}: upgrade one replica")
-    });
-
     let view = shared.seen.lock();
-    let outage = view.status.reason.clone().or(too_low).filter(|_| has_quorum(&view));
+    let outage = view.status.reason.clone().filter(|_| has_quorum(&view));
     DiskHealth { stalls: Vec::new(), outage }
 }
 

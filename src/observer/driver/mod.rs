@@ -281,7 +281,7 @@ impl Driver {
 
     fn submit(&mut self, session: SessionId, command: Command, done: Done, now: u64) {
         let id = self.register_callback(done);
-        let is_too_new = requests::needed_level(&command) > self.shared.tree.read().level();
+        let is_too_new = command.level() > self.shared.tree.read().level();
         let submitted = match () {
             () if self.fails_fast(now) => Err(Failure::NoQuorum),
             () if is_too_new => Err(Failure::Refused(Refusal::TooNew)),

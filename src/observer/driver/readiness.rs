@@ -1,10 +1,9 @@
 //! Keeps the tree current or reports that it is not: probes, failover, readiness and the status.
 
 use super::Driver;
-use crate::observer::shared::{ClusterView, LinkEvent, Readiness};
+use crate::observer::shared::{ClusterView, LinkEvent, LowLevel, Readiness};
 use crate::peers::rpc::observer::{Request, Standing};
 use crate::session::signals::BarrierId;
-use crate::tree::BASE_LEVEL;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -96,12 +95,6 @@ impl Driver {
     pub(super) fn check_caught_up(&mut self) {
         if !self.has_caught_up && self.health.has_caught_up(self.published) {
             self.has_caught_up = true;
-            if self.shared.tree.read().level() < BASE_LEVEL {
-                log::warn!(
-                    "this host opens no session until the cluster has feature level {BASE_LEVEL}: \
-                     upgrade one replica"
-                );
-            }
             self.publish_status();
         }
     }
@@ -111,8 +104,9 @@ impl Driver {
         let (now, mut status) = (self.now, self.cluster_status.clone());
         let replica = self.upstream.as_ref().map(|upstream| upstream.replica());
         let has_quorum = status.quorum && !self.health.is_unresponsive(now);
-        let is_current =
-            replica.is_some() && has_quorum && self.has_caught_up && !self.stall.is_stalled();
+        let low_level = LowLevel::of(&self.shared.tree.read()).filter(|_| self.has_caught_up);
+        let is_usable = self.has_caught_up && low_level.is_none();
+        let is_current = replica.is_some() && has_quorum && is_usable && !self.stall.is_stalled();
         let matches_replica = status.applied > 0 && self.published >= status.applied;
         if status.quorum && !is_current {
             let reason = if self.stall.is_stalled() {
@@ -122,8 +116,9 @@ impl Driver {
             } else {
                 "the followed replica gets no answer from a quorum"
             };
+            let reason = low_level.map_or(reason.to_owned(), |it| it.to_string());
             status.quorum = false;
-            status.reason.get_or_insert_with(|| reason.to_owned());
+            status.reason.get_or_insert(reason);
         }
         if is_current && matches_replica {
             *self.shared.current_at.lock() = Some(SystemTime::now());
@@ -136,7 +131,7 @@ impl Driver {
         let leader_since = if leader_changed { now } else { view.leader_since };
         let waiting = self.client.waiting();
         let has_lost_quorum = view.status.quorum && !status.quorum;
-        *view = ClusterView { status, replica, since, leader_since, waiting, moves };
+        *view = ClusterView { status, replica, since, leader_since, waiting, moves, low_level };
         drop(view);
         if has_lost_quorum {
             self.shared.metrics.host.mounts.on_quorum_lost();

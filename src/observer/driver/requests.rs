@@ -4,7 +4,7 @@ use super::Driver;
 use crate::peers::rpc::observer::Request;
 use crate::session::READ_LEASE;
 use crate::session::signals::BarrierId;
-use crate::tree::{BASE_LEVEL, Command, Level, Proposal, SessionId, Zxid};
+use crate::tree::{BASE_LEVEL, Proposal, SessionId, Zxid};
 use std::sync::atomic::Ordering;
 
 /// Maximum bytes of proposals in one frame. A larger proposal is sent alone.
@@ -104,14 +104,13 @@ impl Driver {
     /// Returns the proposal that opens the session or moves it to this replica, if one is due.
     fn session_command(&mut self, now: u64) -> Option<Proposal> {
         let replica = self.upstream.as_ref()?.replica();
-        if self.client.is_resuming() {
-            self.client.find_kept(&self.shared.tree.read(), now);
+        // The mount needs the commands of the base level, so no session opens or moves below it.
+        if self.shared.tree.read().level() < BASE_LEVEL {
+            return None;
         }
 
-        // Below the base level no session opens. One that 0.1.9 has handed over still moves, so
-        // that it keeps its locks.
-        if self.shared.tree.read().level() < BASE_LEVEL && self.client.moving().is_none() {
-            return None;
+        if self.client.is_resuming() {
+            self.client.find_kept(&self.shared.tree.read(), now);
         }
 
         let command = self.client.session_command(replica, self.published, now)?;
@@ -140,25 +139,5 @@ impl Driver {
                 self.report_watermark(session);
             }
         }
-    }
-}
-
-/// Returns the feature level from which an observer submits `command`.
-///
-/// A session that 0.1.9 has handed over can exist below [`BASE_LEVEL`], where the mount's writes
-/// fail. It may then only lock and release, or `mv` would remove a file that it cannot replace.
-pub(super) fn needed_level(command: &Command) -> Level {
-    match command {
-        Command::CloseSession
-        | Command::Lock(_)
-        | Command::Unlock { .. }
-        | Command::CancelWait { .. }
-        | Command::LeaveQueue { .. }
-        | Command::DropTicket { .. }
-        | Command::EndEphemeral { .. }
-        | Command::EndEntry { .. }
-        | Command::LetGo { .. }
-        | Command::Orphans(_) => command.level(),
-        _ => command.level().max(BASE_LEVEL),
     }
 }

@@ -484,8 +484,8 @@ fn level_3_reaches_level_6_beside_0_1_9_with_one_member_dead() {
 
 /// U4: a dead member keeps a cluster of 0.1.9 below level 6 until a replica is upgraded.
 #[test]
-fn a_lock_outlasts_the_upgrade_of_its_observer_below_level_6() {
-    if !can_run() || !has_programs(&["jq", "pkill"]) || !Release::V0_1_9.is_built() {
+fn observers_and_commands_refuse_a_cluster_below_level_6() {
+    if !can_run() || !Release::V0_1_9.is_built() {
         return;
     }
     let old = Release::V0_1_9.program();
@@ -500,6 +500,15 @@ fn a_lock_outlasts_the_upgrade_of_its_observer_below_level_6() {
     let directory = quoted(release.cluster.dir.path());
     let script = include_str!("low_level_observer.sh");
     release.cluster.sh(&format!("cd {directory}; OLD={} NEW={KEEPFS}\n{script}", quoted(&old)));
+
+    release.cluster.replicas[C].program = KEEPFS.into();
+    release.start(&[C]);
+    release.await_level(A);
+    release.cluster.sh(&format!(
+        "cd {directory}
+         echo new | {KEEPFS} file put --state o.state --name o --cluster $(cat token) /target
+         grep -x new $a/target"
+    ));
 }
 
 /// Asserts that a and b write at level 6, and that c then starts and gets the same state.
