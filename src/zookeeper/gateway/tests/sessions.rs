@@ -6,7 +6,8 @@ use crate::tree::SessionId;
 use crate::tree::znodes::tests::fixture;
 use crate::tree::znodes::{Attendance, ZnodeCommand};
 use crate::util::rules::Rule;
-use crate::zookeeper::gateway::{ConnectionId, Context, Gateway, TICK};
+use crate::zookeeper::gateway::{ConnectionId, Context, Gateway, TICK, takeover_wait};
+use crate::zookeeper::reaper::Reaper;
 use crate::zookeeper::settings::Settings;
 use std::time::Duration;
 
@@ -48,11 +49,24 @@ fn a_lost_quorum_closes_connections_but_expires_no_session() {
     host.wait(10_000);
     assert!(!host.is_open(id));
     host.has_quorum = true;
-    host.wait(4000);
 
-    // The reaper times it from here on.
-    let state = host.cluster.tree.znodes().session(session).unwrap();
-    assert_ne!(state.gateway, host.cluster.gateway);
+    // The gateway gives the session up, and the reaper times it from here on.
+    let mut reaper = Reaper::default();
+    let mut wait = |host: &mut Host, time: Duration| {
+        let end = host.now + time;
+        while host.now < end {
+            host.wait(1);
+            reaper.count(&host.cluster.tree, true, host.now);
+            for command in reaper.due_commands(&host.cluster.tree, &[]) {
+                host.cluster.apply(host.cluster.mount, command.to_command()).unwrap();
+            }
+        }
+    };
+
+    wait(&mut host, takeover_wait(Duration::from_secs(4)));
+    assert!(host.is_alive(session));
+    wait(&mut host, 3 * TICK);
+    assert!(!host.is_alive(session));
 }
 
 #[test]
