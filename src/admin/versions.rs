@@ -10,13 +10,12 @@
 use super::error::AdminError;
 use super::{Outcome, Reply, Request, TIMES, VERSION, Verb};
 use crate::error::Error;
+use crate::peers::oldest_release::{PROBE_VERB, lacks_probe_verb};
 use serde_json::Value;
 use std::fmt::Display;
 
 /// The version that release 0.1.9 speaks.
 const PREVIOUS_VERSION: u32 = 1;
-/// The only verb that 0.1.9 has and every earlier release lacks.
-const PROBE_VERB: &str = "backup.host";
 
 /// Sends a request through `send`, in the version that `daemon` speaks. Returns the outcome, and
 /// the stream that follows it.
@@ -48,7 +47,7 @@ pub(super) fn negotiate<S>(
 /// Fails unless the outcome of the probe shows that the daemon knows its verb.
 fn check_daemon(daemon: &dyn Display, probed: Outcome) -> Result<(), Error> {
     match probed {
-        Outcome::Error(text) if text.contains(PROBE_VERB) => Err(Error::Other(format!(
+        Outcome::Error(text) if lacks_probe_verb(&text) => Err(Error::Other(format!(
             "the daemon at {daemon} runs a keepfs older than 0.1.9: upgrade all hosts to 0.1.9 \
              first, and then to this release"
         ))),

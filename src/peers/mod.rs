@@ -29,7 +29,7 @@ pub mod identity;
 mod link;
 mod liveness_probe;
 mod log_limit;
-mod oldest_release;
+pub(crate) mod oldest_release;
 mod peer_connection;
 mod receiver;
 #[cfg(feature = "testing")]

@@ -25,7 +25,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 /// The admin request that 0.1.9 has added. It is sent with invalid arguments, so it does not run.
-const PROBE_VERB: &str = "backup.host";
+pub(crate) const PROBE_VERB: &str = "backup.host";
 const PROBE_SERVICE: &str = "control";
 const REPLY_BYTES_MAX: u64 = 4096;
 /// How long a replica gets to answer. One that is starting offers the service only after a moment.
@@ -91,6 +91,11 @@ fn knows_probe_verb(frames: Frames) -> io::Result<bool> {
     let mut reply = String::new();
     match BufReader::new(call.take(REPLY_BYTES_MAX)).read_line(&mut reply)? {
         0 => Err(ErrorKind::UnexpectedEof.into()),
-        _ => Ok(!reply.contains("does not support the request")),
+        _ => Ok(!lacks_probe_verb(&reply)),
     }
+}
+
+/// Returns whether a daemon's `reply` to [`PROBE_VERB`] says that it does not know that verb.
+pub(crate) fn lacks_probe_verb(reply: &str) -> bool {
+    reply.contains("does not support the request")
 }
