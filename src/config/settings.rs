@@ -135,7 +135,7 @@ settings! {
     /// contact with the cluster. With `stop`, they and their descendants are stopped before the
     /// lock can pass on. They continue if the host still has it, and are killed if not. With
     /// `ignore`, they run on beside the next holder.
-    lost_lock: LostLock = LostLock::Ignore;
+    lost_lock: LostLock = LostLock::Stop;
     /// The HOST:PORT on which to serve /healthz, /readyz, /metrics and the web console. A bare port
     /// means 127.0.0.1. Other hosts get the console only with `http_certificate`. Default: no
     /// listener.

@@ -23,8 +23,8 @@ use std::process::ExitCode;
 /// daemon's mounts get errors. This also removes a persistent mount whose daemon has already
 /// exited; its locks then end with `session_timeout`. Run it as the daemon's user.
 ///
-/// With `lost_lock = "stop"`, it names the processes that hold locks. They get SIGTERM, and SIGKILL
-/// two seconds later. A shell script that waits for a lock is killed too.
+/// It names the processes that hold locks. They get SIGTERM, and SIGKILL two seconds later. A shell
+/// script that waits for a lock is killed too. With `lost_lock = "ignore"`, they all run on.
 ///
 /// To restart a daemon under running programs, send it SIGTERM instead (see --persistent-mount).
 #[derive(clap::Args)]

@@ -48,9 +48,6 @@ impl Child {
             // The default settings file belongs to this host's own daemon.
             command.args(["--config", "/dev/null"]);
         }
-        if std::env::var_os("KEEPFS_LOST_LOCK").is_none() {
-            command.args(["--lost-lock", "stop"]);
-        }
         zookeeper::configure(replica, &mut command);
         let line = shell_line(&command);
         // Use a separate process group, so that Ctrl-C reaches only the playground, which then
