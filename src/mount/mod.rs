@@ -247,16 +247,16 @@ impl Mount {
     /// Mounts the tree and serves it on background threads, until [`MountHandle::unmount`] or an
     /// external `umount`.
     pub fn start(cluster: Arc<dyn Cluster>, config: MountConfig) -> Result<MountHandle, Error> {
-        Mount::start_with(cluster, config, LostLock::Ignore)
+        setup::start(cluster, config, None, None, None)
     }
 
-    /// Like [`Mount::start`]. Only the `keepfs` program can start a guard.
+    /// Like [`Mount::start`], for the `keepfs` program, which seals and guards its mounts.
     pub(crate) fn start_with(
         cluster: Arc<dyn Cluster>,
         config: MountConfig,
         lost_lock: LostLock,
     ) -> Result<MountHandle, Error> {
-        setup::start(cluster, config, lost_lock, None, None)
+        setup::start(cluster, config, Some(lost_lock), None, None)
     }
 
     /// Creates the state and starts its worker threads. Fails if the process is out of threads or

@@ -21,7 +21,8 @@ pub fn examine(mount: &Path, status: &Status) -> Vec<Finding> {
         let message = "a restart of the daemon ends this mount, with its locks and open files";
         let remedy = "set `persistent_mount = true`, or start it with --persistent-mount";
         let finding = Finding::new("restarts", mount, Severity::Warning, message.into());
-        return vec![finding.with_remedy(remedy), check_guard(mount, &mounted.device)];
+        let findings = [finding.with_remedy(remedy), check_guard(mount, &mounted.device)];
+        return findings.into_iter().chain(check_seal(mount)).collect();
     }
 
     let message = "the mount is persistent: it outlives its daemon".into();
@@ -49,7 +50,8 @@ fn check_guard(mount: &Path, device: &str) -> Finding {
 
 /// Returns `None` if the bare directory is never exposed, or this user cannot inspect it.
 fn check_seal(mount: &Path) -> Option<Finding> {
-    if mountinfo::all().iter().any(|it| it.point == mount && it.kind == "autofs") {
+    let is_automounted = mountinfo::all().iter().any(|it| it.point == mount && it.kind == "autofs");
+    if is_automounted || !seal::is_sealable(mount) {
         return None;
     }
 

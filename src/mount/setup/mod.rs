@@ -90,10 +90,12 @@ impl Connection {
 }
 
 /// Mounts the filesystem and starts serving it. It grants no lock in the session `abandoned`.
+///
+/// `lost_lock` is `None` in a program that embeds the library. Its mount has no guard and no seal.
 pub(crate) fn start(
     cluster: Arc<dyn Cluster>,
     config: MountConfig,
-    lost_lock: LostLock,
+    lost_lock: Option<LostLock>,
     persistence: Option<Persistence>,
     abandoned: Option<SessionId>,
 ) -> Result<MountHandle, Error> {
@@ -117,8 +119,7 @@ pub(crate) fn start(
     mount.core.invalidation.watermark.advance(applied);
 
     let attach = || attach::attach(&mountpoint, allow_other_users, &config.options);
-    let seals = persistence.as_ref().is_some_and(|it| it.request.is_none())
-        && config.options.trigger.is_none();
+    let seals = lost_lock.is_some() && config.options.trigger.is_none();
     let device = if seals { seal::seal_while_mounting(&mountpoint, attach) } else { attach() };
     let device = device.map_err(failed)?;
     if let Some(mounted) =
@@ -127,6 +128,7 @@ pub(crate) fn start(
         let _ = mount.core.channel.device.set(mounted.device);
     }
 
+    let lost_lock = lost_lock.unwrap_or(LostLock::Ignore);
     let connect_and_serve = || {
         let Some(persistence) = persistence else {
             let session = open_session(&mount, &config, device.try_clone()?, true)?;

@@ -1,5 +1,5 @@
-//! Seals the directory under a persistent mount, so that it takes no write and no lock while
-//! nothing is mounted on it.
+//! Seals the directory under a mount, so that it takes no write and no lock while nothing is
+//! mounted on it.
 //!
 //! A sealed directory has no read or write permission, which stops ordinary users. Root ignores
 //! permissions, so a daemon that runs as root also sets the immutable flag. Both are stored on
@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 /// The permissions that a seal removes. Read permission is enough to lock the directory itself.
 const READ_AND_WRITE: u32 = 0o666;
 const OWNER_WRITE: u32 = 0o200;
+const SEARCH: u32 = 0o111;
 
 /// The reason why a bare mount point takes writes or locks.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +37,10 @@ pub(crate) fn seal_while_mounting<T>(
     mountpoint: &Path,
     mount: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
+    if !is_sealable(mountpoint) {
+        return mount();
+    }
+
     let directory = BareDirectory::open(mountpoint)?;
     let mounted = mount()?;
 
@@ -43,6 +48,29 @@ pub(crate) fn seal_while_mounting<T>(
         log::warn!("{}: {defect}", mountpoint.display());
     }
     Ok(mounted)
+}
+
+/// Returns `false` for an automounter's directory, which is never bare, and for a directory of a
+/// tree, whose mode all hosts share.
+pub(crate) fn is_sealable(mountpoint: &Path) -> bool {
+    let outer = mountpoint.parent().and_then(mountinfo::containing);
+    outer.is_none_or(|it| ![mountinfo::TYPE, "autofs"].contains(&&*it.kind))
+}
+
+/// Makes a sealed directory an ordinary one again. Leaves any other path alone.
+pub(crate) fn remove(mountpoint: &Path) -> io::Result<()> {
+    if !is_sealed(mountpoint) {
+        return Ok(());
+    }
+
+    let directory = BareDirectory::open(mountpoint)?;
+    if directory.is_immutable() {
+        directory.set_immutable(false)?;
+    }
+
+    // Those who may search it may read it.
+    let mode = directory.mode()?;
+    directory.set_mode(mode | OWNER_WRITE | (mode & SEARCH) << 2)
 }
 
 /// Creates and seals a mount point ahead of its first mount. Leaves an existing mount alone.
@@ -55,7 +83,7 @@ pub(crate) fn create_sealed(mountpoint: &Path) -> Result<(), SealDefect> {
     BareDirectory::open(mountpoint)?.seal()
 }
 
-/// Returns whether a persistent mount has sealed this directory, which is not mounted.
+/// Returns whether a mount has sealed this directory, which is not mounted.
 pub(crate) fn is_sealed(mountpoint: &Path) -> bool {
     mountinfo::at(mountpoint).is_none()
         && fs::metadata(mountpoint).is_ok_and(|it| it.mode() & READ_AND_WRITE == 0)
@@ -123,7 +151,7 @@ impl BareDirectory {
         if !self.is_immutable() {
             self.set_mode(self.mode()? & !READ_AND_WRITE)?;
             if geteuid().is_root() {
-                self.set_immutable()?;
+                self.set_immutable(true)?;
             }
         }
         if has_files { Err(SealDefect::HasFiles) } else { Ok(()) }
@@ -150,8 +178,11 @@ impl BareDirectory {
         ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::IMMUTABLE))
     }
 
-    fn set_immutable(&self) -> io::Result<()> {
+    fn set_immutable(&self, is_immutable: bool) -> io::Result<()> {
         let file = File::open(self.path())?;
-        Ok(ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::IMMUTABLE)?)
+        let mut flags = ioctl_getflags(&file)?;
+
+        flags.set(IFlags::IMMUTABLE, is_immutable);
+        Ok(ioctl_setflags(&file, flags)?)
     }
 }

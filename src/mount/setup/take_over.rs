@@ -34,7 +34,7 @@ impl Persistence {
     ) -> Result<MountHandle, Error> {
         let client = Arc::clone(&self.client);
         let Some(predecessor) = predecessor else {
-            return super::start(client, config, lost_lock, Some(self), None);
+            return super::start(client, config, Some(lost_lock), Some(self), None);
         };
 
         let point = predecessor.mount().point.clone();
@@ -53,7 +53,7 @@ impl Persistence {
                 predecessor.contact.unmount().map_err(failed)?;
                 let abandoned = predecessor.session.map(|kept| abandon(&self, kept.session));
 
-                super::start(client.clone(), config, lost_lock, Some(self), abandoned)?
+                super::start(client.clone(), config, Some(lost_lock), Some(self), abandoned)?
             }
         };
         client.close_session_at_stop();

@@ -8,7 +8,7 @@ use crate::daemon::logging::fatal_error_in;
 use crate::daemon::signals;
 use crate::disk::permissions;
 use crate::error::Error;
-use crate::mount::clear_dead;
+use crate::mount::{clear_dead, seal};
 use crossbeam_channel::Receiver;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt;
@@ -100,8 +100,8 @@ impl Child {
     }
 }
 
-/// Stops all replicas and removes their dead mounts. Sends SIGTERM, and then SIGKILL after
-/// `timeout` or when another signal arrives on `stop`.
+/// Stops all replicas and removes their dead mounts and seals. Sends SIGTERM, and then SIGKILL
+/// after `timeout` or when another signal arrives on `stop`.
 pub fn stop_all(children: &mut [Child], timeout: Duration, stop: &Receiver<i32>) {
     for child in children.iter_mut().filter(|child| !child.reported) {
         signals::send(child.process.id(), libc::SIGTERM);
@@ -120,7 +120,11 @@ pub fn stop_all(children: &mut [Child], timeout: Duration, stop: &Receiver<i32>)
             let _ = child.process.kill();
         }
         let _ = child.process.wait();
+
         clear_dead(&child.mount, None);
+        if let Err(error) = seal::remove(&child.mount) {
+            print_error(format_args!("cannot unseal {}: {error}", child.mount.display()));
+        }
     }
 }
 
