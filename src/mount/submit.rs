@@ -346,6 +346,8 @@ impl MountCore {
             return on_result(owner, Err(Failure::NoQuorum));
         }
 
+        // A former holder may lock again.
+        let changer = (!takes_lock(&command)).then_some(caller.pid);
         let mut command = self.with_owner_check(caller, command);
         let issuer = writer.issuer.or_else(|| self.issuer_of(caller.pid, &command));
         let closes = self.add_closes(&mut command, writer.stays_open);
@@ -380,7 +382,7 @@ impl MountCore {
                 ephemerals.watch_then_reply(caller, entry, checked, answer, Box::new(done));
             }),
         };
-        self.propose(checked, command, done);
+        self.propose(checked, changer, command, done);
     }
 
     /// Rewrites a command of root if this host squashes root. Pid 0 is the kernel finishing an
@@ -396,15 +398,39 @@ impl MountCore {
         Ok(command)
     }
 
-    fn propose(self: &Arc<Self>, checked: Option<SessionId>, command: Command, done: Done) {
+    /// Proposes a command, unless the thread `changer` relies on a lock that its session lacks.
+    fn propose(
+        self: &Arc<Self>,
+        checked: Option<SessionId>,
+        changer: Option<u32>,
+        command: Command,
+        done: Done,
+    ) {
         let Some(session) = checked else {
             let core = Arc::clone(self);
             return self.cluster.await_session(Box::new(move |opened| match opened {
-                Ok(session) => core.cluster.submit(session, command, done),
+                Ok(session) => core.propose(Some(session), changer, command, done),
                 Err(failure) => done(Err(failure)),
             }));
         };
+
+        if changer.is_some_and(|thread| self.has_lost_lock(thread, session)) {
+            return done(Err(Failure::SessionLost));
+        }
         self.cluster.submit(session, command, done);
+    }
+
+    /// Returns whether the process of `thread`, or one of its ancestors, holds a lock that was
+    /// broken or is not of `session`. Reads `/proc` only while some process does.
+    pub(super) fn has_lost_lock(&self, thread: u32, session: SessionId) -> bool {
+        let former_holders = self.handles.all_lost_lock_holders(session);
+        if former_holders.is_empty() {
+            return false;
+        }
+
+        let mut line =
+            processes::process_of(thread).into_iter().flat_map(processes::with_ancestors);
+        line.any(|process| former_holders.contains(&process))
     }
 
     /// Subscribes to changes of `inos`, then calls `callback`, which must read the tree again.

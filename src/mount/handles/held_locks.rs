@@ -1,12 +1,13 @@
 //! Tracking of the locks held through handles, so that their writes can be fenced after a session
 //! is lost.
 
-use super::{Handle, Handles, NEVER, Table, Truncation};
+use super::{Closing, Handle, Handles, NEVER, Table, Truncation};
 use crate::mount::holdings::{FileLock, Holdings, OpenFile, Place, Record, RecordId, WaitingCall};
 use crate::procfs::processes;
 use crate::tree::{Ino, SessionId};
 use bincode::{Decode, Encode};
 use parking_lot::{MappedMutexGuard, MutexGuard};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 /// A lock that is held through a handle.
@@ -19,6 +20,37 @@ pub(super) struct HeldLock {
 }
 
 impl Table {
+    /// Replaces the lock that is held through `fh`, a handle of `ino`, and returns the former one.
+    pub(super) fn set_lock(
+        &mut self,
+        ino: Ino,
+        fh: u64,
+        lock: Option<HeldLock>,
+    ) -> Option<HeldLock> {
+        let locks = &mut self.open.get_mut(&ino)?.locks;
+
+        let former = locks.extract_if(.., |it| it.fh == fh).next();
+        if let Some(former) = &former {
+            self.locked.remove(&(former.session, fh));
+        }
+
+        if let Some(lock) = lock {
+            self.locked.insert((lock.session, fh));
+            locks.push(lock);
+        }
+        former
+    }
+
+    /// See [`Handles::lost_lock_holders`].
+    fn lost_lock_holders(&self, ino: Ino, current: Option<SessionId>) -> Vec<u32> {
+        let Some(open) = self.open.get(&ino) else { return Vec::new() };
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            open.locks.iter().partition(|guard| Some(guard.session) == current);
+
+        let protected = |process: &u32| kept.iter().any(|guard| guard.processes.contains(process));
+        lost.iter().flat_map(|guard| guard.processes).filter(|it| !protected(it)).collect()
+    }
+
     pub(super) fn has_open_file_records(&self, ino: Ino) -> bool {
         self.holdings.about(ino).any(|record| record.file().is_some())
     }
@@ -119,10 +151,9 @@ impl Handles {
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
         [process, handle.opener].into_iter().for_each(|pid| table.note_barrier(pid));
         handle.lock_session.store(session.0, Ordering::Release);
-        if let Some(open) = table.open.get_mut(&handle.ino) {
-            open.locks.retain(|lock| lock.fh != fh);
-            open.locks.push(HeldLock { fh, session, processes: [process, handle.opener] });
-        }
+
+        let lock = HeldLock { fh, session, processes: [process, handle.opener] };
+        table.set_lock(handle.ino, fh, Some(lock));
     }
 
     /// Records that an operator has broken the lock held through `fh`. The lock is assigned to a
@@ -132,10 +163,9 @@ impl Handles {
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
         table.holdings.unlock(fh);
         handle.lock_session.store(NEVER.0, Ordering::Release);
-        if let Some(open) = table.open.get_mut(&handle.ino) {
-            let of_handle = open.locks.iter_mut().filter(|guard| guard.fh == fh);
-            of_handle.for_each(|guard| guard.session = NEVER);
-        }
+
+        let broken = table.set_lock(handle.ino, fh, None);
+        table.set_lock(handle.ino, fh, broken.map(|lock| HeldLock { session: NEVER, ..lock }));
     }
 
     /// Records that no lock is held through `fh`.
@@ -144,20 +174,25 @@ impl Handles {
         let Some(handle) = table.handles.get(&fh).cloned() else { return };
         table.holdings.unlock(fh);
         handle.lock_session.store(0, Ordering::Release);
-        if let Some(open) = table.open.get_mut(&handle.ino) {
-            open.locks.retain(|lock| lock.fh != fh);
-        }
+        table.set_lock(handle.ino, fh, None);
     }
 
     /// Returns the processes that lost a lock on `ino` and hold none on it in the `current`
     /// session. An unknown process is 0.
     pub fn lost_lock_holders(&self, ino: Ino, current: Option<SessionId>) -> Vec<u32> {
+        self.table.lock().lost_lock_holders(ino, current)
+    }
+
+    /// Like [`Handles::lost_lock_holders`], for all files. Its cost grows only with the lost locks.
+    pub(crate) fn all_lost_lock_holders(&self, current: SessionId) -> Vec<u32> {
         let table = self.table.lock();
-        let Some(open) = table.open.get(&ino) else { return Vec::new() };
-        let (kept, lost): (Vec<_>, Vec<_>) =
-            open.locks.iter().partition(|guard| Some(guard.session) == current);
-        let protected = |process: &u32| kept.iter().any(|guard| guard.processes.contains(process));
-        lost.iter().flat_map(|guard| guard.processes).filter(|it| !protected(it)).collect()
+        let earlier = table.locked.range(..(current, 0));
+        let later = table.locked.range((current, u64::MAX)..);
+
+        let handles = earlier.chain(later).filter_map(|(_, fh)| table.handles.get(fh));
+        let open = handles.filter(|handle| !handle.has_reached(Closing::Released));
+        let files = BTreeSet::from_iter(open.map(|handle| handle.ino));
+        files.into_iter().flat_map(|ino| table.lost_lock_holders(ino, Some(current))).collect()
     }
 }
 
@@ -200,5 +235,29 @@ mod tests {
         handles.record_lock(locked.fh, old, 42);
         handles.close(locked.fh);
         assert!(handles.lost_lock_holders(Ino(20), new).is_empty());
+    }
+
+    #[test]
+    fn only_an_open_handle_with_a_lost_lock_counts_for_all_files() {
+        const OLD: SessionId = SessionId(7);
+        const NEW: SessionId = SessionId(9);
+        type Event = fn(&Handles, u64);
+        let cases: [(&str, SessionId, Event, bool); 6] = [
+            ("held", NEW, |_, _| (), false),
+            ("of an ended session", OLD, |_, _| (), true),
+            ("broken", NEW, |all, fh| all.break_lock(fh), true),
+            ("unlocked", OLD, |all, fh| all.clear_lock(fh), false),
+            ("taken again", OLD, |all, fh| all.record_lock(fh, NEW, 42), false),
+            ("closed", OLD, |all, fh| _ = all.close(fh), false),
+        ];
+
+        for (name, session, event, is_lost) in cases {
+            let handles = Handles::default();
+            let fh = handles.open(file()).unwrap().fh;
+
+            handles.record_lock(fh, session, 42);
+            event(&handles, fh);
+            assert_eq!(handles.all_lost_lock_holders(NEW).contains(&42), is_lost, "{name}");
+        }
     }
 }

@@ -24,7 +24,7 @@ use foldhash::{HashMap, HashSet};
 use held_locks::HeldLock;
 use notes::Note;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -47,6 +47,8 @@ struct Table {
     /// The orphans that this session has released. They may be freed at any moment, so they cannot
     /// be opened.
     released: HashSet<Ino>,
+    /// The handles that hold a lock, by the session of that lock.
+    locked: BTreeSet<(SessionId, u64)>,
     /// Recent barriers by thread, newest first. See [`Handles::note_barrier`].
     barriers: VecDeque<(u32, Instant)>,
     /// The readers and the notes, while a persistent mount is served.
@@ -363,9 +365,10 @@ impl Table {
         let handle = self.handles.remove(&fh)?;
 
         let ino = handle.ino;
+        self.set_lock(ino, fh, None);
+
         let open = self.open.get_mut(&ino)?;
         open.writers -= usize::from(handle.is_writable());
-        open.locks.retain(|lock| lock.fh != fh);
         open.fresh.retain(|fresh| fresh.handle.fh != fh);
         open.handles -= 1;
 

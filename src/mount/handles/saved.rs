@@ -253,9 +253,10 @@ impl Table {
             first_write: details.first_write.map_or_else(OnceLock::new, OnceLock::from),
         });
 
+        self.set_lock(saved.ino, saved.fh, saved.lock);
+
         let open = self.open.entry(saved.ino).or_default();
         open.truncation = saved.truncation;
-        open.locks.extend(saved.lock);
         open.fresh.extend(saved.is_fresh.then_some(FreshHandle { handle, since: now }));
 
         if let Some(truncation) = saved.truncation {

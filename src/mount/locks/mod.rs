@@ -308,30 +308,62 @@ impl Locks {
 
     /// Unlocks a range. An unlock that cannot commit now succeeds and is retried later. Fails only
     /// if splitting a range would exceed the file's range limit.
-    fn unlock(&self, range: &Range, reply: ReplyEmpty) {
-        let held_in = self.holders.lock().session(range.key());
-        let Some(session) = held_in else { return reply.ok() };
-        if range.is_whole() {
-            self.remove_owner(range.key());
-        }
-        let on_result = |result| match result {
-            Err(failure @ Failure::Refused(_)) => reply.error(errno::of_failure(failure)),
-            _ => reply.ok(),
+    fn unlock(self: &Arc<Self>, range: &Range, reply: ReplyEmpty) {
+        let key = range.key();
+        let is_whole = range.is_whole();
+        let held_in = self.holders.lock().session(key);
+        let Some(session) = held_in else {
+            if is_whole {
+                self.clear_lost_lock(range.fh);
+            }
+            return reply.ok();
         };
-        self.core.pending.releases.give_back(
-            session,
-            range.key(),
-            range.unlock(),
-            Box::new(on_result),
-        );
+
+        if is_whole {
+            self.remove_owner(key);
+        }
+
+        let this = Arc::downgrade(self);
+        let on_result = move |result: Result<(), Failure>| {
+            if let Some(this) = this.upgrade().filter(|_| !is_whole && result.is_ok()) {
+                this.remove_owner_without_ranges(session, key);
+            }
+
+            match result {
+                Err(failure @ Failure::Refused(_)) => reply.error(errno::of_failure(failure)),
+                _ => reply.ok(),
+            }
+        };
+        self.core.pending.releases.give_back(session, key, range.unlock(), Box::new(on_result));
+    }
+
+    /// Lets the holder of a lost lock make changes again, because it has unlocked.
+    fn clear_lost_lock(&self, fh: u64) {
+        let session = self.core.cluster.session();
+        let is_lost = self.core.handles.get(fh).is_some_and(|handle| handle.is_lost(session));
+
+        if is_lost && self.holders.lock().through(fh).is_empty() {
+            self.core.handles.clear_lock(fh);
+        }
+    }
+
+    /// Removes an owner that has unlocked its last range, so that it has no lock to lose.
+    fn remove_owner_without_ranges(&self, session: SessionId, key @ (ino, owner): Key) {
+        // No grant is applied while the tree is read.
+        let tree = self.core.cluster.tree();
+        let holds_nothing = tree.lock_token(ino, Owner { session, owner }).is_none();
+
+        if holds_nothing && tree.client_of(session).is_some() {
+            self.remove_owner(key);
+        }
     }
 
     /// Returns whether a change to this file must be fenced because a lock that its caller relies
     /// on was lost.
     ///
-    /// That is the handle's own lock, or a lock on the same file that the caller's process or one
-    /// of its ancestors took, or opened the descriptor for. If the caller is unknown (pid 0), any
-    /// lost lock on the file counts.
+    /// That is the handle's own lock, or a lock that the caller's process or one of its ancestors
+    /// took, or opened the descriptor for. Without a session, only the locks on this file count,
+    /// because the others may resume. If the caller is unknown (pid 0), any lost lock on it counts.
     pub(super) fn is_unprotected(
         &self,
         caller: Caller,
@@ -339,9 +371,12 @@ impl Locks {
         handle: Option<&Handle>,
         session: Option<SessionId>,
     ) -> bool {
-        if handle.is_some_and(|handle| handle.is_lost(session)) {
+        if handle.is_some_and(|handle| handle.is_lost(session))
+            || session.is_some_and(|session| self.core.has_lost_lock(caller.pid, session))
+        {
             return true;
         }
+
         let former_holders = self.core.handles.lost_lock_holders(ino, session);
         !former_holders.is_empty()
             && match processes::process_of(caller.pid).filter(|it| !hidden::is_hidden(*it)) {

@@ -230,8 +230,8 @@ impl Tickets {
 
     /// Handles `flock -u` on a file in a `lock` directory.
     pub(crate) fn unflock(&self, fh: u64, reply: ReplyEmpty) {
-        let Some((directory, entry)) = self.flocks.unlock(fh) else { return reply.ok() };
         self.core.handles.clear_lock(fh);
+        let Some((directory, entry)) = self.flocks.unlock(fh) else { return reply.ok() };
         let command = Command::DropTicket { directory, ticket: entry.ticket };
         let on_done = Box::new(|| reply.ok());
         self.core.pending.releases.release(entry.session, (entry.ticket, 0), command, on_done);

@@ -73,6 +73,8 @@ impl Mount {
     ) {
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         let end = args.offset + args.data.len() as u64;
+        let has_lost_lock =
+            || self.core.last_session().is_some_and(|it| self.core.has_lost_lock(caller.pid, it));
 
         match &handle.kind {
             HandleKind::File | HandleKind::Spooled(_)
@@ -96,6 +98,9 @@ impl Mount {
                 self.streams.write(caller, &handle, stream, written, reply);
             }
             HandleKind::Control(_) | HandleKind::Snapshot(_) => reply.error(Errno::EBADF),
+            HandleKind::Spooled(_) | HandleKind::BackupControl(_) if has_lost_lock() => {
+                reply.error(Errno::EIO);
+            }
             HandleKind::Spooled(open) => {
                 let written = (args.offset, args.data.to_vec());
                 self.spool.write(caller, open.clone(), written, reply);
