@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 impl MountCore {
     /// Returns the FUSE open flags for a regular file.
     ///
-    /// Readers use the page cache, which the invalidator keeps coherent. They need no FLUSH unless
-    /// the file is written or locked on this host, in which case their `close` may release a
+    /// OPEN adds direct I/O for most readers (`ops/data/direct_reads.rs`). They need no FLUSH
+    /// unless the file is written or locked on this host, in which case their `close` may release a
     /// `fcntl` lock. Mapped files are an exception, because a FLUSH waits for all dirty pages.
     /// Locks of readers that close without a FLUSH are found by close detection.
     ///

@@ -49,7 +49,7 @@ pub struct Handle {
     pub strategy: Option<Box<StrategySave>>,
     /// Whether reads and writes bypass the page cache.
     pub direct: bool,
-    /// The data and time of the last read, if it returned the whole of a hot file.
+    /// The data and time of the last read, if it returned the whole file.
     pub last_full_read: Mutex<Option<(Vec<u8>, Instant)>>,
     /// Set until the first write has transferred an ephemeral entry to the writer.
     pub takeover: Mutex<Option<Takeover>>,

@@ -4,7 +4,6 @@ use crate::mount::in_flight::{InFlight, Step};
 use crate::tree::Zxid;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 /// A callback that runs once: on the thread that advances the watermark, or at once on the
 /// caller's.
@@ -20,7 +19,6 @@ pub struct Watermark {
 #[derive(Default)]
 struct State {
     reached: Zxid,
-    reached_at: Option<Instant>,
     waiting: BTreeMap<Zxid, Vec<(OnVisible, Step)>>,
 }
 
@@ -45,12 +43,6 @@ impl Watermark {
         self.state.lock().reached
     }
 
-    /// Returns for how long the watermark has stood still, or zero if it has yet to reach `zxid`.
-    pub(crate) fn time_since(&self, zxid: Zxid) -> Duration {
-        let state = self.state.lock();
-        state.reached_at.filter(|_| state.reached >= zxid).map_or(Duration::ZERO, |at| at.elapsed())
-    }
-
     /// Runs all waiting and future callbacks, because no more invalidations will follow.
     pub fn close(&self) {
         self.advance(Zxid::MAX - 1);
@@ -60,10 +52,7 @@ impl Watermark {
     pub fn advance(&self, zxid: Zxid) {
         let due = {
             let mut state = self.state.lock();
-            if zxid > state.reached {
-                state.reached = zxid;
-                state.reached_at = Some(Instant::now());
-            }
+            state.reached = state.reached.max(zxid);
 
             let later = state.waiting.split_off(&(zxid + 1));
             std::mem::replace(&mut state.waiting, later)

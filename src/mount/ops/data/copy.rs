@@ -1,7 +1,9 @@
 //! COPY_FILE_RANGE, which keeps the version of a file in an atomic directory.
 
 use super::write::WriteArgs;
-use crate::mount::handles::HandleKind;
+use crate::mount::handles::{Handle, HandleKind};
+use crate::mount::kernel::device::WRITE_BYTES_MAX;
+use crate::mount::kernel::errno;
 use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
@@ -42,7 +44,7 @@ impl Mount {
         let content = match self.private_content(&from, Some((args.from_offset, args.length))) {
             Some(Ok(content)) => content,
             Some(Err(errno)) => return reply.error(errno),
-            None => return reply.error(Errno::EOPNOTSUPP),
+            None => return self.copy_plain(caller, &from, &to, args, reply),
         };
 
         // The kernel may have cut the call at another version's size, and would then report the end
@@ -54,6 +56,39 @@ impl Mount {
         }
 
         let data = content.read(args.from_offset, args.length);
+        self.write_copy(caller, &to, args.to_offset, &data, reply);
+    }
+
+    /// Copies from a plain file, if it is read directly, as much as one write takes.
+    fn copy_plain(
+        self: &Arc<Self>,
+        caller: Caller,
+        from: &Handle,
+        to: &Handle,
+        args: &CopyArgs,
+        reply: WriteReply,
+    ) {
+        let is_direct = matches!(from.kind, HandleKind::File) && from.direct && !from.is_writable();
+        if !is_direct || self.core.view.spooled.get(from.ino).is_some() {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+
+        let length = args.length.min(WRITE_BYTES_MAX.into()) as usize;
+        let data = self.core.cluster.tree().read(from.ino, args.from_offset, length);
+        match data {
+            Ok(data) => self.write_copy(caller, to, args.to_offset, &data, reply),
+            Err(refusal) => reply.error(errno::of_refusal(refusal)),
+        }
+    }
+
+    fn write_copy(
+        self: &Arc<Self>,
+        caller: Caller,
+        to: &Handle,
+        offset: u64,
+        data: &[u8],
+        reply: WriteReply,
+    ) {
         if data.is_empty() {
             return reply.written(0);
         }
@@ -61,7 +96,7 @@ impl Mount {
         let is_unprivileged = caller.uid != 0 && matches!(to.kind, HandleKind::File);
         let mut write_flags = WriteFlags::empty();
         write_flags.set(WriteFlags::FUSE_WRITE_KILL_SUIDGID, is_unprivileged);
-        let write = WriteArgs { offset: args.to_offset, data: &data, write_flags, flags: 0 };
+        let write = WriteArgs { offset, data, write_flags, flags: 0 };
         self.write(caller, to.ino, to.fh, write, reply);
     }
 }

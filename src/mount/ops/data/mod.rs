@@ -2,8 +2,8 @@
 
 mod claim;
 pub(super) mod copy;
+mod direct_reads;
 mod fsync;
-mod hot_files;
 mod mmap_writeback;
 mod open;
 pub(crate) mod read;

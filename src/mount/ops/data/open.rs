@@ -224,7 +224,7 @@ impl Mount {
         };
 
         let keeps_version = is_atomic_reader && !self.core.cache.mapped.is_mapped(ino);
-        if keeps_version || is_reader && grant.is_none() && self.is_hot_file(file) {
+        if keeps_version || is_reader && grant.is_none() && self.reads_directly(ino) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
         let mut handle = Handle::new(ino, flags, self.core.cluster.session(), HandleKind::File);
@@ -246,7 +246,7 @@ impl Mount {
             self.core.deferred_unlinks.note_read(caller.pid, ino);
         }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
-        // Not recorded in the handle, which would then get the end-of-file rule of hot files.
+        // Not recorded in the handle, whose reads must check its grant.
         if self.core.reads_uncached(ino) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }

@@ -72,7 +72,7 @@ impl Mount {
                 self.spool.read_spilled(ino, offset, size, reply);
             }
             HandleKind::File if handle.direct && !handle.is_writable() && !into_cache => {
-                match self.read_hot_file(&handle, offset, size as usize) {
+                match self.read_directly(&handle, offset, size as usize) {
                     Ok(data) => reply.data(&data),
                     Err(refusal) => reply.error(errno::of_refusal(refusal)),
                 }
