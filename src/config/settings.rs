@@ -45,8 +45,10 @@ settings! {
     /// Mount options, separated by commas as in /etc/fstab: `ro`, `noexec`, `uid=`, `gid=`,
     /// `umask=` and `subtree=/DIR`. With `uid=`, `gid=` and `umask=`, every file is shown and
     /// checked with that owner, that group, and mode 0777 minus those bits. `subtree=` mounts only
-    /// DIR. With `offline=fail`, reads fail while the host is offline; with `relaxed`, they never
-    /// wait, and may be stale. Default: the whole tree, writable, with its real owners and modes.
+    /// DIR. While the host is offline, reads of contents wait (`offline=wait`). With
+    /// `offline=serve` they give the last contents, and with `offline=fail` names fail too. With
+    /// `relaxed`, reads never wait, and may be stale. Default: the whole tree, writable, with its
+    /// real owners and modes.
     mount_options: Option<String> = None, example "\"ro,subtree=/app\"";
     /// Whether all users of this host can access the mount, subject to the usual permission checks.
     /// If false, only the user that runs keepfs can. A user other than root needs user_allow_other

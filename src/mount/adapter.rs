@@ -9,7 +9,7 @@ use crate::mount::history::REQUEST_FILE;
 use crate::mount::kernel::device;
 use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::locks::Range;
-use crate::mount::read_lease::{Read, Scope};
+use crate::mount::read_lease::{Read, Scope, Subject};
 use crate::mount::uncached::Needs;
 use crate::mount::{Caller, Mount, control, ops};
 use crate::tree::Ino;
@@ -111,7 +111,8 @@ impl Filesystem for Adapter {
         let scope = if ino == self.0.core.view.root { Scope::Root } else { Scope::Cache };
         // `fstat` sends no handle.
         let is_open = self.0.core.handles.is_open(ino);
-        let read = Read { ino, thread: caller.pid, scope, is_open };
+        let subject = if is_open { Subject::OpenFile } else { Subject::Path };
+        let read = Read { ino, thread: caller.pid, scope, subject };
         self.0.when_current(read, Needs::Names, move |mount, admitted| match admitted {
             Ok(()) => mount.getattr(caller, ino, fh, reply),
             Err(errno) => reply.error(errno),
@@ -289,7 +290,7 @@ impl Filesystem for Adapter {
 
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, is_open: false };
+        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, subject: Subject::Path };
         let open = move |mount: &Arc<Mount>, admitted| match admitted {
             Ok(()) => mount.open_in_turn(caller, ino, flags.0, reply),
             Err(errno) => reply.error(errno),
@@ -316,7 +317,8 @@ impl Filesystem for Adapter {
         let args = ops::ReadArgs { offset, size, thread: req.pid(), into_cache: owner.is_none() };
         let needs = if args.into_cache { Needs::Pages } else { Needs::Tree };
         let ino = self.admit(ino);
-        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, is_open: true };
+        let subject = self.0.subject_of_read(fh.0, args.into_cache);
+        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, subject };
         self.0.when_current(read, needs, move |mount, admitted| match admitted {
             Ok(()) => mount.read(ino, fh.into(), args, reply),
             Err(errno) => reply.error(errno),
@@ -396,7 +398,7 @@ impl Filesystem for Adapter {
         reply: ReplyLseek,
     ) {
         let ino = self.admit(ino);
-        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, is_open: true };
+        let read = Read { ino, thread: req.pid(), scope: Scope::Tree, subject: Subject::OpenFile };
         self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {
             Ok(()) => mount.lseek(ino, fh.into(), offset, whence, reply),
             Err(errno) => reply.error(errno),
@@ -417,8 +419,8 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let args = ops::CopyArgs { from: from.0, from_offset, to: to.0, to_offset, length };
-        let read =
-            Read { ino: self.admit(ino), thread: req.pid(), scope: Scope::Tree, is_open: true };
+        let subject = self.0.subject_of_read(from.0, false);
+        let read = Read { ino: self.admit(ino), thread: req.pid(), scope: Scope::Tree, subject };
 
         self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {
             Ok(()) => mount.copy_range(caller, &args, WriteReply::Copy(reply)),
@@ -439,7 +441,7 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, subject: Subject::Path };
         self.0.when_current(read, Needs::Pages, move |mount, admitted| match admitted {
             Ok(()) => mount.readdir(caller, ino, offset, reply),
             Err(errno) => reply.error(errno),
@@ -455,7 +457,7 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        let read = Read { ino, thread: caller.pid, scope: Scope::Tree, subject: Subject::Path };
         self.0.when_current(read, Needs::Pages, move |mount, admitted| match admitted {
             Ok(()) => mount.readdirplus(caller, ino, offset, reply),
             Err(errno) => reply.error(errno),

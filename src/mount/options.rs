@@ -102,7 +102,10 @@ const IGNORED: &[&str] = &[
 const NO_SYMFOLLOW: &str = "nosymfollow";
 const TRUST_PRODUCERS: &str = "trust_producers";
 const RELAXED: &str = "relaxed";
+const OFFLINE: &str = "offline=";
 const OFFLINE_FAIL: &str = "offline=fail";
+const OFFLINE_SERVE: &str = "offline=serve";
+const OFFLINE_WAIT: &str = "offline=wait";
 /// SELinux labels, which the kernel interprets.
 const CONTEXTS: [&str; 4] = ["context", "fscontext", "defcontext", "rootcontext"];
 
@@ -121,7 +124,9 @@ fn is_context(option: &str) -> bool {
 
 /// Returns whether an entry of [`Options::others`] is one that every mount supports.
 fn is_known(option: &str) -> bool {
-    [NO_SYMFOLLOW, TRUST_PRODUCERS, RELAXED, OFFLINE_FAIL].contains(&option) || is_context(option)
+    [NO_SYMFOLLOW, TRUST_PRODUCERS, RELAXED].contains(&option)
+        || [OFFLINE_FAIL, OFFLINE_SERVE, OFFLINE_WAIT].contains(&option)
+        || is_context(option)
 }
 
 impl Options {
@@ -147,7 +152,19 @@ impl Options {
         self.others.iter().any(|option| option == RELAXED)
     }
 
-    /// Returns whether `offline=fail` is set, instead of the default `offline=serve`.
+    /// Returns whether `offline=serve` is set: an offline host then hands out its last contents.
+    pub(crate) fn serves_offline(&self) -> bool {
+        self.others.iter().any(|option| option == OFFLINE_SERVE)
+    }
+
+    /// Sets `offline=serve`, unless the options say what happens offline.
+    pub(crate) fn serve_offline_by_default(&mut self) {
+        if !self.others.iter().any(|option| option.starts_with(OFFLINE)) {
+            self.others.push(OFFLINE_SERVE.to_owned());
+        }
+    }
+
+    /// Returns whether `offline=fail` is set: names and attributes then fail offline.
     pub(crate) fn fails_offline(&self) -> bool {
         self.others.iter().any(|option| option == OFFLINE_FAIL)
     }
@@ -198,9 +215,11 @@ impl Options {
             ("ro", None | Some("vfs" | "fs" | "recursive")) => self.read_only = true,
             ("rw", None | Some("vfs" | "fs" | "recursive")) => self.read_only = false,
             ("symfollow", None) => self.others.retain(|option| option != NO_SYMFOLLOW),
-            ("offline", Some("fail")) => self.others.push(OFFLINE_FAIL.to_owned()),
-            ("offline", Some("serve")) => self.others.retain(|option| option != OFFLINE_FAIL),
-            ("offline", _) => return Err(format!("{option:?}: use offline=serve or offline=fail")),
+            ("offline", Some("wait" | "serve" | "fail")) => {
+                self.others.retain(|other| !other.starts_with(OFFLINE));
+                self.others.push(option.to_owned());
+            }
+            ("offline", _) => return Err(format!("{option:?}: use offline=wait, serve or fail")),
             ("noexec", None) => self.no_exec = true,
             ("exec", None) => self.no_exec = false,
             ("noinotify", None) => self.no_inotify = true,

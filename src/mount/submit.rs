@@ -64,6 +64,8 @@ trait Completable<O, T>: Send + Sync {
     /// Runs the callback. Returns the result in `Err` if the wait was canceled, and in that case
     /// only after `on_cancel` has returned.
     fn complete(&self, owner: &Arc<O>, answer: Outcome<T>) -> Result<(), Outcome<T>>;
+
+    fn has_run(&self) -> bool;
 }
 
 type OnAnswer<O> = Box<dyn FnOnce(&Arc<O>, Answer) + Send>;
@@ -82,6 +84,10 @@ where
         on_result(owner, answer);
         DEADLINE.set(outer);
         Ok(())
+    }
+
+    fn has_run(&self) -> bool {
+        self.on_result.lock().is_none()
     }
 }
 
@@ -121,6 +127,14 @@ impl<O, T> PendingReply<O, T> {
     pub(super) fn complete(self, answer: Outcome<T>) -> Result<(), Outcome<T>> {
         self.core.pending.replies.remove(self.id);
         self.callback.complete(&self.owner, answer)
+    }
+}
+
+impl<O: 'static, T: 'static> PendingReply<O, T> {
+    /// Returns a function that tells whether the wait has been canceled.
+    pub(super) fn cancellation(&self) -> impl Fn() -> bool + Send + use<O, T> {
+        let callback = Arc::clone(&self.callback);
+        move || callback.has_run()
     }
 }
 

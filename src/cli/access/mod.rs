@@ -11,6 +11,7 @@ mod mounted_files;
 mod mounted_jobs;
 mod mounted_put;
 mod mounted_tree;
+pub mod offline;
 mod remote;
 mod replicas;
 mod tree_access;

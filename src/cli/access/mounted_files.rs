@@ -1,7 +1,7 @@
 //! [`FileAccess`] through a mount.
 
 use super::file_access::{FileAccess, Stat, write_error};
-use super::{Mounts, mounted_put};
+use super::{Mounts, mounted_put, offline};
 use crate::admin::find_mount;
 use crate::admin::find_mount::{is_atomic, resolve_in_mount};
 use crate::error::Error;
@@ -16,6 +16,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 impl FileAccess for Mounts {
     /// A file of the tree fits in one chunk. A backup stream can take several.
@@ -23,12 +24,16 @@ impl FileAccess for Mounts {
         let path = &resolve_in_mount(path)?;
         let file = File::open(path).map_err(Error::file("read", path))?;
         let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_BYTES_MAX);
-        let mut chunk = Vec::with_capacity(size as usize + 1);
+        let file = Arc::new(file);
+
         loop {
-            chunk.clear();
-            let read = (&file).take(FILE_BYTES_MAX + 1).read_to_end(&mut chunk);
-            let is_last = read.map_err(Error::file("read", path))? as u64 <= FILE_BYTES_MAX;
-            if is_last {
+            let mut rest = Arc::clone(&file).take(FILE_BYTES_MAX + 1);
+            let mut chunk = Vec::with_capacity(size as usize + 1);
+            let read = move || rest.read_to_end(&mut chunk).map(|_| chunk);
+            let chunk = if is_backup(path) { read() } else { offline::unless_offline(path, read) };
+            let chunk = chunk.map_err(Error::file("read", path))?;
+
+            if chunk.len() as u64 <= FILE_BYTES_MAX {
                 return crate::cli::print(&chunk);
             }
             match io::stdout().write_all(&chunk) {
@@ -57,7 +62,8 @@ impl FileAccess for Mounts {
     /// Reading a job in a queue would claim it.
     fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let path = resolve_in_mount(path).ok().filter(|it| !it.with_file_name(CLAIMED).exists())?;
-        input::read(input::open_regular(&path).ok()?, FILE_BYTES_MAX).ok()
+        let file = input::open_regular(&path).ok()?;
+        offline::unless_offline(&path, move || input::read(file, FILE_BYTES_MAX)).ok()
     }
 
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
@@ -109,4 +115,13 @@ impl FileAccess for Mounts {
             false => fs::remove_file(path),
         }
     }
+}
+
+/// Returns whether `path` is a node's stream or lies in its snapshots. Those are read offline too.
+fn is_backup(path: &Path) -> bool {
+    let is_in_node =
+        |it: &Path| it.ancestors().nth(2).is_some_and(|it| it.ends_with("backup/node"));
+    let is_data = |it: &Path| it.ends_with("backup") || it.ends_with("snapshots");
+
+    path.ancestors().any(|it| is_data(it) && is_in_node(it))
 }

@@ -1,8 +1,8 @@
 //! [`JobAccess`] through a mount.
 
-use super::Mounts;
 use super::file_access::Stat;
 use super::job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE, queue_of};
+use super::{Mounts, offline};
 use crate::admin::find_mount;
 use crate::cli::role;
 use crate::cluster::jobs::Predecessor;
@@ -98,7 +98,7 @@ impl JobAccess for Mounts {
     }
 
     fn read(&self, path: &Path) -> io::Result<String> {
-        Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
+        Ok(String::from_utf8_lossy(&offline::read(path)?).into_owned())
     }
 
     fn write(&self, path: &Path, text: &str) -> io::Result<()> {

@@ -138,8 +138,11 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<bool> {
 }
 
 fn is_binary(path: &Path) -> bool {
+    let Ok(mut file) = File::open(path) else { return false };
     let mut start = [0; ELF_MAGIC.len()];
-    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == ELF_MAGIC
+
+    let read = move || file.read_exact(&mut start).map(|()| start);
+    super::offline::unless_offline(path, read).is_ok_and(|start| start == ELF_MAGIC)
 }
 
 fn write(options: &mut OpenOptions, path: &Path, content: &[u8]) -> io::Result<()> {

@@ -121,6 +121,11 @@ impl RemoteTree {
 
 impl FileAccess for RemoteTree {
     fn print(&self, path: &Path) -> Result<(), Error> {
+        if !self.observer.has_caught_up() {
+            let why = io::Error::other("without a quorum, its contents may be old");
+            return Err(Error::file("read", path)(why));
+        }
+
         crate::cli::print(&self.files.read(path).map_err(Error::file("read", path))?)
     }
 

@@ -4,7 +4,7 @@ use super::this_host;
 use crate::admin::{Daemon, Verb, find_mount};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{self, Strategy};
-use crate::cli::access::TargetArgs;
+use crate::cli::access::{TargetArgs, offline};
 use crate::cli::{at, print_error, print_line};
 use crate::cluster::Status;
 use crate::error::Error;
@@ -80,7 +80,7 @@ pub fn run(daemon: &Daemon, site: &TargetArgs, args: &Args, json: bool) -> Resul
     let line = args.strategy_line()?;
     let Host { name: host, backup } = Host::find(daemon, site, args.node.as_deref())?;
     let parse = |text: &[u8]| -> Result<Vec<Task>, strategy::Fault> {
-        let find = |name: &str| fs::read(backup.join("strategy").join(name)).ok();
+        let find = |name: &str| offline::read(&backup.join("strategy").join(name)).ok();
         strategy::parse_tasks(text, &find).into_iter().collect()
     };
     let new = parse(line.as_bytes()).map_err(|fault| ScheduleError::Invalid(fault.why))?;
@@ -147,7 +147,7 @@ impl Host {
             return Err(ScheduleError::NoAgent.into());
         }
 
-        let bound = fs::read(binding).ok().and_then(|text| Binding::parse(&text));
+        let bound = offline::read(&binding).ok().and_then(|text| Binding::parse(&text));
         if bound.is_some_and(|bound| bound.key != certificate.number())
             && !this_host::runs(daemon, node.unwrap_or(&name))
         {
@@ -201,7 +201,7 @@ fn register(backup: &Path, node: &str, this_host: &str) -> Result<PathBuf, Error
 }
 
 fn read_or_empty(file: &Path) -> Result<Vec<u8>, Error> {
-    match fs::read(file) {
+    match offline::read(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         other => other.map_err(Error::file("read", file)),
     }

@@ -84,7 +84,8 @@ pub struct Args {
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
     /// Keep a copy of the tree in DIR, synced every second. A restart then fetches only new
-    /// changes, and the tree is readable even if no replica is reachable at startup.
+    /// changes, and the tree is readable even if no replica is reachable at startup. Implies
+    /// `offline=serve`.
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
     /// Listen on this address and relay large changes to up to eight other observers. When a
@@ -93,7 +94,8 @@ pub struct Args {
     feed: Option<String>,
     /// Mount options as in /etc/fstab, such as `ro`, `uid=`, `gid=`, `umask=` and `subtree=/DIR`;
     /// applied after the `mount_options` setting. With `relaxed`, reads never wait and may be
-    /// stale. With `offline=fail`, they fail after `op_timeout` without contact.
+    /// stale. After `op_timeout` without contact, reads of contents go on waiting. With
+    /// `offline=serve` they give the last contents, and with `offline=fail` names fail too.
     #[arg(short = 'o', long, visible_alias = "mount-options", value_name = "OPTION,...")]
     options: Vec<String>,
     /// Source to show in the mount table.
@@ -244,6 +246,10 @@ fn is_used(setting: &str) -> bool {
 fn options(args: &Args, config: &Config) -> Result<Options, Error> {
     let mut options = served_mounts::options_with(config, &args.options)?;
     options.source = options.source.or_else(|| args.source.clone());
+    if args.cache.is_some() {
+        options.serve_offline_by_default();
+    }
+
     let observer_options = [
         args.name.as_ref().map(|name| format!("name={name}")),
         args.state.as_ref().map(|state| format!("state={}", state.display())),

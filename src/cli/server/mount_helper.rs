@@ -46,8 +46,8 @@ struct Args {
     /// Mount point; created if it is missing.
     directory: PathBuf,
     /// Mount options as in /etc/fstab: ro, noexec, uid=, gid=, umask=, subtree=, allow_other,
-    /// noinotify, direct_io, nosymfollow, context=, trust_producers. A host that is not a replica
-    /// also accepts relaxed, backups, token-file=, name=, state=, cache=, feed=, http=,
+    /// noinotify, direct_io, nosymfollow, context=, offline=, trust_producers. A host that is not a
+    /// replica also accepts relaxed, backups, token-file=, name=, state=, cache=, feed=, http=,
     /// lost-lock= and zookeeper=, as for `keepfs mount`.
     #[arg(short, value_name = "OPTION,...")]
     options: Vec<String>,

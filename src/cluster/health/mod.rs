@@ -156,11 +156,18 @@ pub(crate) struct LostMount {
 pub(crate) struct OfflineMount {
     pub path: String,
     pub fails_reads: bool,
+    /// Whether reads of contents wait.
+    #[serde(default)]
+    pub holds_reads: bool,
 }
 
 impl fmt::Display for OfflineMount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let effect = if self.fails_reads { "fail" } else { "may be stale" };
+        let effect = match () {
+            () if self.fails_reads => "fail",
+            () if self.holds_reads => "wait",
+            () => "may be stale",
+        };
         write!(f, "{} is offline: reads {effect} until it is current again", self.path)
     }
 }

@@ -130,7 +130,11 @@ impl HostMetrics {
         let is_mounted = status.mounted && !activity.host.is_own_mount_lost;
         page.gauge("is_mounted", "1 while the tree is mounted here.", u8::from(is_mounted));
         let is_offline = !activity.host.offline_mounts.is_empty();
-        page.gauge("is_offline", "1 while reads here may be stale or fail.", u8::from(is_offline));
+        page.gauge(
+            "is_offline",
+            "1 while reads here wait, fail or are stale.",
+            u8::from(is_offline),
+        );
         let can_commit = status.quorum && activity.disks.outage.is_none();
         page.gauge("has_quorum", "1 while changes can commit.", u8::from(can_commit));
         let help = "Time from the submission of a change on this host to its answer.";

@@ -3,7 +3,8 @@
 //! Such a reader bypasses the page cache. Its version is fixed by its first `fstat` or read,
 //! because programs read as many bytes as `fstat` has said. It sees writes in place as usual. It
 //! moves on to a newer version if it reads from the start again, locks or syncs the file, or looks
-//! at the file's size after it has met the end, as `tail -f` does.
+//! at the file's size after it has met the end, as `tail -f` does. An offline host fixes no
+//! version, so that a read which has waited for the cluster gets the current one.
 //!
 //! `sendfile`, `splice` and mappings use the page cache, which has only the newest version. A
 //! kernel inode for each version would end the watches on a file, and detach the mounts on it.
@@ -166,9 +167,15 @@ impl MountCore {
 
     /// Returns the version of a handle for which [`Versions::has_reader`].
     pub(in crate::mount) fn version_of(&self, ino: Ino, fh: u64) -> Result<Content, Errno> {
+        let is_old = self.read_lease.holds_back_contents();
         let tree = self.cluster.tree();
         let mut table = self.versions.0.lock();
-        table.pin(self, &tree, ino, fh)?.content.clone().ok_or(Errno::ESTALE)
+
+        let content = table.pin(self, &tree, ino, fh)?.content.clone().ok_or(Errno::ESTALE);
+        if let Some(reader) = table.readers.get_mut(&(ino, fh)).filter(|_| is_old) {
+            reader.pin.take_if(|pin| pin.stage == Stage::Unread);
+        }
+        content
     }
 
     /// Like [`MountCore::version_of`], for a read of `length` bytes at `offset`.
@@ -209,6 +216,7 @@ impl MountCore {
     ) -> Option<Attributes> {
         let ino = file.ino;
         let process = self.versions.has_readers(ino).then(|| process_of(thread))?;
+        let is_old = self.read_lease.holds_back_contents();
         let tree = self.cluster.tree();
         let mut table = self.versions.0.lock();
 
@@ -223,6 +231,7 @@ impl MountCore {
         match reader.pin.as_ref().map(|pin| pin.stage) {
             Some(Stage::AtEnd) => reader.pin = None,
             Some(Stage::Complete) => {}
+            None if is_old => {}
             _ => {
                 let content = table.pin(self, &tree, ino, fh).ok()?.content.as_ref()?;
                 return Some(Attributes { size: content.size(), stored: content.stored(), ..file });

@@ -6,7 +6,7 @@ use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::attr::{GENERATION, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
-use crate::mount::read_lease::{Read, Scope};
+use crate::mount::read_lease::{Read, Scope, Subject};
 use crate::mount::{Caller, Mount};
 use crate::tree::{Ino, Name, Refusal};
 use fuser::{Errno, ReplyData, ReplyEntry};
@@ -192,7 +192,8 @@ impl Mount {
             return self.lookup(caller, parent, &name, reply);
         }
 
-        let read = Read { ino: parent, thread: caller.pid, scope: Scope::Tree, is_open: false };
+        let read =
+            Read { ino: parent, thread: caller.pid, scope: Scope::Tree, subject: Subject::Path };
         self.under_lease(read, move |mount, admitted| match admitted {
             Ok(()) => mount.lookup_for_process(caller, parent, name, reply),
             Err(errno) => reply.error(errno),

@@ -5,8 +5,9 @@ use crate::cluster::Failure;
 use crate::cluster::read_lease::{Admission, Scope};
 use crate::mount::invalidate::invalidate_once;
 use crate::mount::kernel::Pages;
+use crate::mount::pending::replies::CancelCheck;
 use crate::mount::{Mount, MountCore, is_virtual};
-use crate::procfs::processes::is_being_killed;
+use crate::procfs::processes::{has_alarm, has_termination_signal, is_being_killed};
 use crate::tree::Ino;
 use fuser::Errno;
 use std::sync::Arc;
@@ -18,9 +19,20 @@ pub(crate) struct Read {
     pub ino: Ino,
     pub thread: u32,
     pub scope: Scope,
-    /// Whether it comes through an open file. Those work offline too: a shell would take a failed
-    /// read for the end of its script.
-    pub is_open: bool,
+    pub subject: Subject,
+}
+
+/// What a request reads, which decides its answer on a mount that is offline.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Subject {
+    /// Names or attributes. They come from the last tree, or fail with `offline=fail`.
+    Path,
+    /// The attributes of an open file, or contents that never get old. They are served.
+    OpenFile,
+    /// Contents for the caller. They wait: a shell would take an error for the end of its script.
+    Contents,
+    /// Contents for the page cache. They wait too.
+    Pages,
 }
 
 type Serve = Box<dyn FnOnce(&Arc<Mount>, Result<(), Errno>) + Send>;
@@ -39,22 +51,46 @@ impl Mount {
     }
 
     fn wait_for_lease(self: &Arc<Self>, read: Read, serve: Serve) {
-        let fails_offline = self.core.read_lease.when_offline.fails_reads && !read.is_open;
         let on_end = move |mount: &Arc<Mount>, end| match end {
-            Ok(Admission::Unconfirmed) if read.scope == Scope::Root => {
-                mount.drop_root_listing(serve)
-            }
-            Ok(Admission::Unconfirmed) if fails_offline => serve(mount, Err(Errno::EHOSTDOWN)),
-            Ok(_) => serve(mount, Ok(())),
-            Err(Failure::Stopping) => serve(mount, Err(Errno::EIO)),
-            // After any other error of a lookup, the kernel would detach what is mounted there.
-            Err(_) => serve(mount, Err(Errno::EINTR)),
+            Ok(Admission::Unconfirmed) => mount.answer_unconfirmed(read, serve),
+            Ok(Admission::Current) => serve(mount, Ok(())),
+            Err(failure) => serve(mount, Err(errno_of_wait(failure))),
+        };
+        self.enqueue_read(read, false, is_being_killed, on_end);
+    }
+
+    /// Decides about a request that has waited for the cluster in vain.
+    fn answer_unconfirmed(self: &Arc<Self>, read: Read, serve: Serve) {
+        let when_offline = &self.core.read_lease.when_offline;
+        let ends_wait: CancelCheck = match read.subject {
+            _ if read.scope == Scope::Root => return self.drop_root_listing(serve),
+            Subject::Path if when_offline.fails_reads => return serve(self, Err(Errno::EHOSTDOWN)),
+            Subject::Contents if when_offline.holds_reads => is_told_to_stop,
+            // After an error, a process that handles the signal would get SIGBUS from its mapping.
+            Subject::Pages if when_offline.holds_reads => is_being_killed,
+            _ => return serve(self, Ok(())),
         };
 
-        let reply = self.core.register_reply_until(self, read.thread, is_being_killed, on_end);
+        let on_end = move |mount: &Arc<Mount>, end: Result<Admission, Failure>| {
+            serve(mount, end.map(drop).map_err(errno_of_wait));
+        };
+        self.enqueue_read(read, true, ends_wait, on_end);
+    }
+
+    fn enqueue_read(
+        self: &Arc<Self>,
+        read: Read,
+        outlasts_outage: bool,
+        ends_wait: CancelCheck,
+        on_end: impl FnOnce(&Arc<Mount>, Result<Admission, Failure>) + Send + 'static,
+    ) {
+        let reply = self.core.register_reply_until(self, read.thread, ends_wait, on_end);
+        let is_canceled = Box::new(reply.cancellation());
         let serve = Box::new(move |end| _ = reply.complete(end));
+
         self.core.update_read_lease(|inner, since| {
-            inner.waiting.push(WaitingRead { scope: read.scope, since, serve });
+            let scope = read.scope;
+            inner.waiting.push(WaitingRead { scope, since, outlasts_outage, is_canceled, serve });
         });
     }
 
@@ -73,6 +109,20 @@ impl Mount {
             serve(&mount, Ok(()));
         });
     }
+}
+
+fn errno_of_wait(failure: Failure) -> Errno {
+    match failure {
+        Failure::Stopping => Errno::EIO,
+        // After any other error of a lookup, the kernel would detach what is mounted there.
+        _ => Errno::EINTR,
+    }
+}
+
+/// Returns whether a thread has a signal that is meant to end what it does. Programs do not expect
+/// others, such as SIGCHLD, to interrupt the read of a file.
+fn is_told_to_stop(thread: u32) -> bool {
+    has_termination_signal(thread) || has_alarm(thread)
 }
 
 impl MountCore {

@@ -2,12 +2,13 @@
 //!
 //! A lease begins with a barrier. Until it ends, writers wait for this mount. The kernel's names
 //! and attributes expire with it, so every path then leads to a request, and that waits for the
-//! next barrier. After `op_timeout` without one, the mount is offline.
+//! next barrier. After `op_timeout` without one, the mount is offline. Names and attributes then
+//! come from its last tree, so that changes can fail at once, but contents go on waiting.
 
 mod admission;
 
 pub(super) use crate::cluster::read_lease::Scope;
-pub(super) use admission::Read;
+pub(super) use admission::{Read, Subject};
 
 use crate::cluster::READ_LEASE;
 use crate::cluster::health::OfflineMount;
@@ -53,6 +54,10 @@ struct Inner {
 struct WaitingRead {
     scope: Scope,
     since: u64,
+    /// Whether it goes on waiting while the mount is offline.
+    outlasts_outage: bool,
+    /// Returns whether its caller has been answered, as after a signal.
+    is_canceled: Box<dyn Fn() -> bool + Send>,
     serve: Box<dyn FnOnce(Result<Admission, Failure>) + Send>,
 }
 
@@ -76,6 +81,7 @@ impl ReadLease {
             when_offline: OfflineMount {
                 path: config.mountpoint.display().to_string(),
                 fails_reads: config.options.fails_offline(),
+                holds_reads: !config.options.serves_offline(),
             },
             inner: inner.into(),
             // An earlier daemon may have sent one.
@@ -141,6 +147,11 @@ impl ReadLease {
         self.when_offline.fails_reads
     }
 
+    /// Returns whether reads of contents wait now, because the mount is offline.
+    pub fn holds_back_contents(&self) -> bool {
+        self.when_offline.holds_reads && self.inner.lock().state.is_offline
+    }
+
     pub fn offline(&self) -> Option<OfflineMount> {
         self.inner.lock().state.is_offline.then(|| self.when_offline.clone())
     }
@@ -178,6 +189,15 @@ impl MountCore {
         }
 
         let has_quorum = self.cluster.has_quorum();
+        let canceled = Vec::from_iter(
+            lease
+                .inner
+                .lock()
+                .waiting
+                .extract_if(.., |it| it.outlasts_outage && (it.is_canceled)()),
+        );
+        drop(canceled);
+
         self.update_read_lease(|inner, now| inner.state.tick(has_quorum, now));
     }
 
@@ -192,7 +212,8 @@ impl MountCore {
         let now = clock::now();
         let mut admitted = Vec::new();
         for read in std::mem::take(&mut inner.waiting) {
-            match inner.state.admit(read.scope, read.since, now) {
+            let admission = inner.state.admit(read.scope, read.since, now);
+            match admission.filter(|it| *it == Admission::Current || !read.outlasts_outage) {
                 Some(admission) => admitted.push(move || (read.serve)(Ok(admission))),
                 None => inner.waiting.push(read),
             }

@@ -250,6 +250,10 @@ impl Mount {
         if self.core.reads_uncached(ino) {
             fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
+        // `sendfile` would get old pages. Those of an open file may be locked by a waiting read.
+        if self.core.read_lease.holds_back_contents() && !self.core.handles.is_open(ino) {
+            fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);
+        }
 
         let Some(handle) = self.core.insert_handle(handle) else {
             return reply.error(Errno::ESTALE);

@@ -1,10 +1,11 @@
-//! READ and LSEEK. Regular files are served from the local tree and need no quorum.
+//! READ and LSEEK. Regular files are served from the local tree.
 
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::errno;
 use crate::mount::ops::atomic::Occasion;
+use crate::mount::read_lease::Subject;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use crate::tree::history::Focus;
@@ -23,6 +24,22 @@ pub struct ReadArgs {
 }
 
 impl Mount {
+    /// Returns what a read through `fh` hands out. Backups stay readable in an outage.
+    pub(in crate::mount) fn subject_of_read(&self, fh: u64, into_cache: bool) -> Subject {
+        let is_of_tree = |handle: Arc<Handle>| {
+            matches!(
+                handle.kind,
+                HandleKind::File | HandleKind::Ticket | HandleKind::BackupControl(_)
+            )
+        };
+
+        match self.core.handles.get(fh).is_some_and(is_of_tree) {
+            true if into_cache => Subject::Pages,
+            true => Subject::Contents,
+            false => Subject::OpenFile,
+        }
+    }
+
     pub(in crate::mount) fn read(
         self: &Arc<Self>,
         ino: Ino,
