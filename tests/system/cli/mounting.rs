@@ -252,10 +252,9 @@ fn with_noinotify_only_local_changes_cause_events() {
     assert_eq!(Vec::from_iter(local_only.names_until("CREATE here", [].into())), ["here"]);
 }
 
-/// **P5** With `direct_io`, each `read` returns one version of a file, and each `close` releases
-/// the process's `fcntl` locks.
+/// **P5** With `direct_io`, each `close` releases the process's `fcntl` locks.
 #[test]
-fn p5_with_direct_io_every_read_and_close_reaches_the_daemon() {
+fn p5_with_direct_io_every_close_reaches_the_daemon() {
     if !can_mount() || !has_programs(&["python3"]) {
         return;
     }
@@ -266,6 +265,17 @@ fn p5_with_direct_io_every_read_and_close_reaches_the_daemon() {
             early, locked = open('$m/f'), open('$m/f', 'r+')
             fcntl.lockf(locked, fcntl.LOCK_EX); early.close()
             fcntl.lockf(open('$a/f', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB)""#);
+}
+
+/// **F6** Without an option, each `read` returns one version of a file, and `cp` adds no zeros.
+#[test]
+fn f6_a_read_returns_one_version() {
+    if !can_mount() || !crate::support::has_linux([6, 6]) {
+        return;
+    }
+    let hosts = hosts(1);
+    hosts.sh("$mount $source $m");
+
     let (written, versions) = (hosts.cluster.path(0, "f"), [vec![1; 9000], vec![2; 70_000]]);
     fs::write(&written, &versions[0]).unwrap();
     std::thread::scope(|scope| {
@@ -279,6 +289,10 @@ fn p5_with_direct_io_every_read_and_close_reaches_the_daemon() {
                 versions.iter().any(|it| *it == buffer[..length]),
                 "torn read of {length} bytes"
             );
+
+            let copy = hosts.mount_points[0].join("copy");
+            fs::copy(hosts.mount_points[0].join("f"), &copy).unwrap();
+            assert!(!fs::read(copy).unwrap().contains(&0), "the copy is padded");
         }
     });
 }

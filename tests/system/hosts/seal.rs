@@ -1,4 +1,4 @@
-//! Tests of the bare directory under a persistent mount.
+//! Tests of the bare directory under a mount.
 
 use super::run_in_namespace;
 use super::users::SETUP;
@@ -11,8 +11,12 @@ fn root_can_neither_write_nor_lock_a_file_in_the_bare_directory() {
         return;
     }
 
-    let script = r#"up env KEEPFS_PERSISTENT_MOUNT=true
+    let script = r#"up env
         $keepfs doctor --at k | grep -o 'is sealed'; $user ls k/lock
+
+        ln -s $keepfs mount.keepfs; mkdir k/inner
+        for point in extra k/inner; do ./mount.keepfs $PWD/data $point; umount $point; done
+        flock extra/f true || echo refused; touch k/inner/f
         $keepfs stop k >&2
         touch k/f || mkdir k/d || flock k/f true || $user flock k true || echo refused
 
@@ -26,7 +30,10 @@ fn root_can_neither_write_nor_lock_a_file_in_the_bare_directory() {
         wait_until grep -o 'cannot be sealed' log; $keepfs doctor --at k | grep -o 'chattr +i'
     "#;
     let Some(output) = run_in_namespace(&format!("{SETUP}{script}")) else { return };
-    assert_eq!(output, "is sealed\nrefused\nhas files\nhas files\ncannot be sealed\nchattr +i\n");
+    assert_eq!(
+        output,
+        "is sealed\nrefused\nrefused\nhas files\nhas files\ncannot be sealed\nchattr +i\n"
+    );
 }
 
 /// K8

@@ -123,7 +123,7 @@ replicas() {
 # Enrolls host $1 with the options $2.
 observer() {
     (umask 077; on web1 keepfs token --role observer --name $1 >$1/etc/keepfs.token 2>/dev/null)
-    echo "OPTIONS=--lost-lock stop ${2-}" >$1/etc/default/keepfs-mount
+    echo "OPTIONS=${2-}" >$1/etc/default/keepfs-mount
     on $1 systemctl -q enable --now keepfs-mount
 }
 writes() { on $1 'test -e /keep/.keepfs && echo >/keep/probe'; }

@@ -55,3 +55,9 @@ fn systemd_stays_free_to_start_a_daemon_that_has_crashed() {
 fn init_records_no_temporary_address() {
     run("addresses");
 }
+
+/// C7, F1, K8, L13.
+#[test]
+fn without_options_a_lock_is_exclusive_a_read_is_current_and_a_write_stays() {
+    run("defaults");
+}

@@ -253,6 +253,12 @@ fn a_read_waits_until_it_is_current_or_the_host_is_offline() {
     run("reads");
 }
 
+/// L8.
+#[test]
+fn the_holder_of_a_lost_lock_changes_nothing() {
+    run("former_holder");
+}
+
 /// L5, L13.
 #[test]
 fn a_holder_is_stopped_before_its_lock_passes_on() {

@@ -19,38 +19,72 @@ kill -STOP "${pid[h]}"
 rm o/flag o/conf/flag && touch o/new && echo second >o/conf/app
 equal "$(look eval 'sleep 0.5; kill -CONT ${pid[h]}')" '0 app no yes 7 second'
 
+# An open file is current too.
+exec 3<h/conf/app
+equal "$(cat <&3)" second
+kill -STOP "${pid[h]}"
+echo more >>o/conf/app
+cat <&3 >rest & reader=$!
+sleep 0.5
+kill -CONT "${pid[h]}"
+wait $reader
+holds rest more
+exec 3<&-
+
 # Without contact a read waits and can be killed. `df` and the status answer.
+mkdir o/atomic && keepfs role o/atomic --atomic >/dev/null
+echo second | tee o/conf/app >o/atomic/app
+send() { python3 -c 'import os, sys; os.sendfile(1, os.open(sys.argv[1], 0), 0, 99)' "$@"; }
 says_offline() { grep -q 'is offline' h/.keepfs/status; }
 restart --http 7100
+equal "$(send h/conf/app)" second
 cut_off
-cat h/conf/app >waited & reader=$!
 ls h >listed & lister=$!
 never timeout 1 cat h/new
 df h >/dev/null
 never says_offline
-never test -s waited -o -s listed
+never test -s listed
 
-wait $reader $lister
-holds waited second
+# Offline, names come from the last tree, and contents go on waiting until a signal ends that.
+wait $lister
 says_offline
+equal "$(stat -c %s h/conf/app)" 7
+send h/conf/app >sent & readers=($!)
+cat h/conf/app >waited & readers+=($!)
+grep . h/atomic/app >waited.atomic & readers+=($!)
+fails_with KeyboardInterrupt timeout -s INT 2 python3 -c 'open("h/conf/app").read()'
+never timeout 1 cat h/conf/app
+fails_with 'this host is offline' keepfs file cat h/conf/app
+fails_with 'Read-only' flock -n h/conf/app true
+never test -s sent -o -s waited -o -s waited.atomic
 grep -qx 'keepfs_is_offline 1' h/.keepfs/metrics
-soon grep 'is offline: reads may be stale' h.log
+soon grep 'is offline: reads wait' h.log
 curl -s http://127.0.0.1:7100/readyz | grep -q offline
 signal_others CONT
 soon grep "$work/h is current again" h.log
+wait "${readers[@]}"
+equal "$(cat sent waited waited.atomic | xargs)" 'second second second'
 soon is_ready h
 never grep 'is lost' h.log
 never says_offline
 
-# With offline=fail, only the files that are open can be read.
+restart -o offline=serve
+cut_off
+holds h/conf/app second
+equal "$(keepfs file cat h/conf/app)" second
+grep -q 'is offline: reads may be stale' h/.keepfs/status
+signal_others CONT
+soon is_ready h
+
+# With offline=fail, names fail too.
 restart -o offline=fail
 exec 3<h/conf/app
 cut_off
 fails_with 'Host is down' cat h/conf/app
 fails_with 'Host is down' ls h
-equal "$(cat <&3)" second
+equal "$(timeout 1 cat <&3 || echo $?)" 124
 signal_others CONT
-soon holds h/conf/app second
+equal "$(cat <&3)" second
 
 restart -o relaxed
 cut_off

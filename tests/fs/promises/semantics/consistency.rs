@@ -71,31 +71,27 @@ fn c1_holds_while_all_hosts_change_one_directory() {
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 
-/// **C2** The kernel serves repeated reads, `stat`, listings and negative lookups from its cache,
-/// without a request to the daemon.
+/// **C2** The kernel serves repeated `stat`, listings and negative lookups from its cache, without
+/// a request to the daemon.
 #[test]
-fn c2_repeated_reads_are_served_from_the_kernel_cache() {
+fn c2_repeated_lookups_are_served_from_the_kernel_cache() {
     if !support::can_mount() {
         return;
     }
     let cluster = HOST.mounted(1);
     let root = cluster.fresh("c2").remove(0);
     fs::write(root.join("f"), "cached").unwrap();
-    let mut file = File::open(root.join("f")).unwrap();
     let mut probe = || {
-        let mut text = String::new();
-        file.seek(SeekFrom::Start(0)).unwrap();
-        file.read_to_string(&mut text).unwrap();
         let listed = fs::read_dir(&root).unwrap().count();
         let size = fs::metadata(root.join("f")).unwrap().len();
-        (text, listed, size, root.join("nothing").exists())
+        (listed, size, root.join("nothing").exists())
     };
     let expected = probe();
 
     // A read lease may end in any one attempt.
     let cached = (0..20).find_map(|_| {
         // After a read or a listing, the kernel requests the access time once more.
-        (0..3).for_each(|_| drop(probe()));
+        (0..3).for_each(|_| _ = probe());
         answered_by_the_kernel(&cluster, &mut probe)
     });
     assert_eq!(cached, Some(expected));
@@ -173,7 +169,7 @@ fn c1_an_idle_mount_shows_the_last_write() {
     }
 }
 
-/// **C4**, **C7** Without a quorum, `statfs` and the status answer. Reads do once it is offline.
+/// **C4**, **C7** Without a quorum, `statfs` and the status answer. Names do once it is offline.
 #[test]
 fn c4_only_reads_of_the_tree_wait_for_a_quorum() {
     if !support::can_mount() {
@@ -191,8 +187,7 @@ fn c4_only_reads_of_the_tree_wait_for_a_quorum() {
     assert!(fs::read_to_string(cluster.root(2).join(".keepfs/status")).is_ok());
     assert!(start.elapsed() < op_timeout() * 2 / 3, "the reads waited {:?}", start.elapsed());
 
-    assert_eq!(fs::read(survivor.join("g")).unwrap(), b"never read before");
-    assert_eq!(fs::read(survivor.join("f")).unwrap().len(), 5000);
+    assert_eq!(fs::metadata(survivor.join("f")).unwrap().len(), 5000);
     assert_eq!(fs::read_dir(survivor).unwrap().count(), 2);
     assert!(fs::metadata(survivor).unwrap().is_dir());
     assert!(fs::metadata(survivor.join("f")).unwrap().ino() > 15);

@@ -231,10 +231,9 @@ fn f6_a_write_is_atomic() {
     });
 }
 
-/// **F6** Reads bypass the page cache for a file of up to 4096 bytes that is replaced at least once
-/// a second, so `cat` gets a single version.
+/// **F6** Reads bypass the page cache, so `cat` gets a single version.
 #[test]
-fn f6_a_frequently_replaced_file_is_read_in_one_version() {
+fn f6_a_replaced_file_is_read_in_one_version() {
     let Some(hosts) = hosts("f6-restless").filter(|_| has_linux([6, 6])) else { return };
     let (path, long) = (hosts.a.join("f"), "long".repeat(25));
     let read = |file: &mut File| {
@@ -243,7 +242,6 @@ fn f6_a_frequently_replaced_file_is_read_in_one_version() {
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
     for host in [&hosts.a, &hosts.b] {
-        (0..2).for_each(|_| fs::write(&path, "short").unwrap());
         let began = Instant::now();
         fs::write(&path, "short").unwrap();
         let mut file = File::open(host.join("f")).unwrap();
