@@ -45,7 +45,7 @@ pub(crate) enum Query {
 
 impl Query {
     /// Returns whether the query proposes in its host's name, which no replica does for it.
-    pub fn needs_session(&self) -> bool {
+    fn needs_session(&self) -> bool {
         match self {
             Query::History { request, .. } => !matches!(request.action, Action::List { .. }),
             _ => false,
@@ -84,7 +84,8 @@ impl Query {
             }
             Query::History { request, caller } => {
                 let viewer = Viewer::without_mount(&**cluster, caller.clone());
-                request.run(&**cluster, &viewer, &|it: Output| emit(&serde_json::to_vec(&it)?))
+                let emit = &|it: Output| emit(&serde_json::to_vec(&it)?);
+                request.run(&**cluster, &viewer, false, emit)
             }
             Query::Save { path } => {
                 let mut file = Vec::new();

@@ -60,6 +60,9 @@ pub struct HistoryArgs {
 ///
 /// Files that are locked, that another command changed meanwhile, or that record the runs of
 /// `keepfs once` are left alone. The undo then names them and fails.
+///
+/// An undo is refused if more users could then read a file, unless it reverts the very command that
+/// has shut them out.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -81,6 +84,9 @@ pub struct UndoArgs {
     /// can break a lock, and make a job run again.
     #[arg(long)]
     force: bool,
+    /// Go on even if more users could then read a file or directory.
+    #[arg(long)]
+    allow_new_readers: bool,
     /// Print one JSON object per line: one for each path, and then a summary.
     #[arg(long)]
     json: bool,
@@ -92,7 +98,7 @@ pub fn history(args: &HistoryArgs) -> Result<ExitCode, Error> {
     let HistoryArgs { recursive, since, diff, .. } = *args;
     show_time("--since", since);
     let action = if args.erase { Action::Erase } else { Action::List { recursive, since, diff } };
-    run(&args.site, &args.path, action, args.json)
+    run(&args.site, &args.path, action, false, args.json)
 }
 
 pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
@@ -101,7 +107,7 @@ pub fn undo(args: &UndoArgs) -> Result<ExitCode, Error> {
 
     let action =
         if args.force { Action::ForcedUndo { to, dry_run } } else { Action::Undo { to, dry_run } };
-    run(&args.site, &args.path, action, args.json)
+    run(&args.site, &args.path, action, args.allow_new_readers, args.json)
 }
 
 /// Tells the user which instant a flag's time means.
@@ -111,7 +117,13 @@ fn show_time(flag: &str, when: Option<When>) {
     }
 }
 
-fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<ExitCode, Error> {
+fn run(
+    site: &TargetArgs,
+    path: &Path,
+    action: Action,
+    allows_new_readers: bool,
+    json: bool,
+) -> Result<ExitCode, Error> {
     let tree = site.tree();
     let PastPath { path, is_root } = tree.find_past(path)?;
     if matches!(action, Action::Undo { .. }) {
@@ -122,7 +134,8 @@ fn run(site: &TargetArgs, path: &Path, action: Action, json: bool) -> Result<Exi
     let dry_run = action.is_read_only();
     let printer =
         Printer { json, dry_run, is_root, progress, rows: Cell::new(0), users: RefCell::default() };
-    let outcome = tree.history(&path, action, &|output| printer.print(output))?;
+    let outcome =
+        tree.history(&path, action, allows_new_readers, &|output| printer.print(output))?;
     printer.progress.finish_and_clear();
 
     let attempt = match action {
@@ -244,6 +257,7 @@ impl Printer {
         }
 
         let mut lines = Vec::from_iter(report.left.iter().map(|left| format!("leave {left}")));
+        lines.extend(report.new_readers.iter().map(|it| format!("new readers: {it}")));
         if let Some(reverted) = &report.reverted {
             let verb = if self.dry_run { "would revert" } else { "reverted" };
             lines.push(format!("{verb}: {reverted}"));

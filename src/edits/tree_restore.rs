@@ -27,6 +27,8 @@ pub(crate) struct TreeRestore {
     pub to: TreePlace,
     pub extra: Extra,
     pub dry_run: bool,
+    #[serde(default)]
+    pub allows_new_readers: bool,
 }
 
 impl TreePlace {
@@ -74,15 +76,24 @@ impl TreeRestore {
             check_deletion(source, from, to)?;
         }
 
-        let graft = Graft { source, from, to, caller: Caller::ROOT, extra, dry_run, floor: None };
+        let is_whole = source.at_path(from) == Some(Ino::ROOT);
+        let is_in_place = cluster.tree().at_path(to) == Some(Ino::ROOT);
+        let recovery = TreeRecovery::of(writer, source, is_whole)?;
+
+        // In a recovery, nobody has chosen the modes that the rebuilt catalog has in `/backup`.
+        let is_recovery = recovery.is_some();
+        let is_rebuilt =
+            |path: &[u8]| is_recovery && [path, b"/"].concat().starts_with(b"/backup/");
+        let may_widen = &|path: &[u8]| self.allows_new_readers || is_rebuilt(path);
+
+        let caller = Caller::ROOT;
+        let graft = Graft { source, from, to, caller, extra, dry_run, floor: None, may_widen };
         let mut copy = || {
             let copied = graft.run(cluster, report);
             copied.map_err(|error| Error::Other(format!("cannot restore {error}")))
         };
 
-        let is_whole = source.at_path(from) == Some(Ino::ROOT);
-        let is_in_place = cluster.tree().at_path(to) == Some(Ino::ROOT);
-        match TreeRecovery::of(writer, source, is_whole)? {
+        match recovery {
             Some(recovery) if !dry_run => recovery.run(is_whole && is_in_place, copy),
             _ => copy(),
         }

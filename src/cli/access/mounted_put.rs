@@ -4,11 +4,14 @@
 //! begun finish with the old contents. So a file is replaced by a copy with its owner, mode and
 //! attributes. If it has something that a copy cannot have, one write replaces its contents.
 //! If that is not possible either, a copy takes its place with as much as it can have, unless that
-//! would lose a fence.
+//! would lose a fence or a lock.
 
 use crate::admin::find_mount::{is_atomic, options, xattr};
 use crate::cli::print_error;
-use crate::client::{ELF_MAGIC, FENCE_COUNT_XATTR, FENCE_XATTR, ROLE_XATTR, Role, WRITE_BYTES_MAX};
+use crate::client::{
+    ELF_MAGIC, FENCE_COUNT_XATTR, FENCE_XATTR, LOCKED_XATTR, ROLE_XATTR, Role, STORED_XATTR,
+    WRITE_BYTES_MAX,
+};
 use crate::procfs::mountinfo;
 use crate::util::{atomic_file, escape, random};
 use rustix::fs::{
@@ -96,6 +99,7 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
     let obstacle = match find_obstacle(path, old, role) {
         Some(obstacle) => obstacle,
         None => match stage_copy(path, old, content) {
+            Ok(_) if is_locked(path) => Obstacle::Lock,
             Ok(staged) => return fs::rename(staged.path(), path),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Obstacle::Permission,
             Err(error) => return Err(error),
@@ -118,7 +122,13 @@ fn replace(path: &Path, old: &Metadata, role: Role, content: &[u8]) -> io::Resul
         return Err(io::Error::other(format!("{}, and {why}", Obstacle::Fence)));
     }
 
-    fs::rename(stage_likeness(path, old, content)?.path(), path)?;
+    // A new file would be a second lock. One may have been taken while it was written.
+    let staged = stage_likeness(path, old, content)?;
+    if is_locked(path) {
+        return Err(io::Error::other(format!("{}, and {why}", Obstacle::Lock)));
+    }
+
+    fs::rename(staged.path(), path)?;
     if !matches!(obstacle, Obstacle::Permission | Obstacle::Mapped) {
         print_error(format_args!(
             "warning: a new file has replaced {} although {obstacle}, because {why}",
@@ -170,7 +180,15 @@ fn find_obstacle(path: &Path, old: &Metadata, role: Role) -> Option<Obstacle> {
     } else if is_claimed() {
         Some(Obstacle::Session)
     } else {
-        xattr(path, "user.keepfs.holder").is_ok().then_some(Obstacle::Lock)
+        is_locked(path).then_some(Obstacle::Lock)
+    }
+}
+
+/// A daemon of 0.1.9 tells this only to a user who may read the file.
+fn is_locked(path: &Path) -> bool {
+    match xattr(path, LOCKED_XATTR) {
+        Ok(value) => value == "1",
+        Err(_) => xattr(path, "user.keepfs.holder").is_ok(),
     }
 }
 
@@ -218,17 +236,34 @@ fn stage_copy(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<atomic_
 
 /// Like [`stage_copy`], but does without the attributes, group and owner that the user cannot set.
 fn stage_likeness(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<atomic_file::Staged> {
+    let stored = old.is_file().then(|| stored_access(path)).flatten();
+    let [mode, uid, gid] = stored.unwrap_or([old.mode(), old.uid(), old.gid()]);
+
     atomic_file::stage(temporary_path(path)?, atomic_file::PRIVATE, |file| {
         file.write_all(content)?;
         let _ = copy_xattrs(path, file);
 
-        let has_group = fchown(&*file, None, Some(old.gid())).is_ok();
-        let has_owner = fchown(&*file, Some(old.uid()), None).is_ok();
-
-        // A set-ID bit must not pass to another user or group.
-        let lost = if has_group && has_owner { 0 } else { libc::S_ISUID | libc::S_ISGID };
-        file.set_permissions(Permissions::from_mode(old.mode() & !lost))
+        let has_group = fchown(&*file, None, Some(gid)).is_ok();
+        let has_owner = fchown(&*file, Some(uid), None).is_ok();
+        file.set_permissions(Permissions::from_mode(safe_mode(mode, has_owner, has_group)))
     })
+}
+
+/// Returns the mode, uid and gid that other mounts show.
+fn stored_access(path: &Path) -> Option<[u32; 3]> {
+    let text = xattr(path, STORED_XATTR).ok()?;
+    let numbers = text.split(' ').map(|it| it.parse().ok()).collect::<Option<Vec<u32>>>()?;
+    numbers.try_into().ok()
+}
+
+/// Returns as much of a mode as may pass to a file that has lost its owner or its group.
+fn safe_mode(mode: u32, has_owner: bool, has_group: bool) -> u32 {
+    let set_id = if has_group && has_owner { 0 } else { libc::S_ISUID | libc::S_ISGID };
+
+    // With another group, users change between the two classes.
+    let common = mode & (mode >> 3) & 0o007;
+    let unshared = if has_group { 0 } else { 0o077 & !(common << 3 | common) };
+    mode & !set_id & !unshared
 }
 
 fn copy_xattrs(from: &Path, to: &File) -> io::Result<()> {
@@ -246,4 +281,22 @@ fn copy_xattrs(from: &Path, to: &File) -> io::Result<()> {
 fn temporary_path(path: &Path) -> io::Result<PathBuf> {
     let suffix = random::suffix().map_err(io::Error::other)?;
     Ok(path.with_file_name(format!(".put-{suffix}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_right_passes_to_another_owner_or_group() {
+        for (mode, has_owner, has_group, expected) in [
+            (0o6750, true, true, 0o6750),
+            (0o6750, false, true, 0o750),
+            (0o640, true, false, 0o600),
+            (0o604, false, false, 0o600),
+            (0o664, false, false, 0o644),
+        ] {
+            assert_eq!(safe_mode(mode, has_owner, has_group), expected, "{mode:o}");
+        }
+    }
 }

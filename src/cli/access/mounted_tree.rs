@@ -20,6 +20,9 @@ use crate::mount::history::requests;
 use crate::procfs;
 use crate::util::escape;
 use indicatif::ProgressBar;
+use rustix::fs::{Access, access, getxattr};
+use rustix::io::Errno;
+use rustix::process::geteuid;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::fs::Metadata;
@@ -82,11 +85,12 @@ impl TreeAccess for MountedTree<'_> {
         &self,
         path: &Path,
         action: Action,
+        allows_new_readers: bool,
         emit: Emit<'_>,
     ) -> Result<io::Result<()>, Error> {
         let (mount, inside) = locate(path)?;
         let request = Request { path: inside.as_os_str().as_bytes().into(), action };
-        Ok(requests::send(&mount, &request, emit))
+        Ok(requests::send(&mount, &request, allows_new_readers, emit))
     }
 
     fn publish(
@@ -244,21 +248,52 @@ fn read_locks(path: &Path, file: ControlFile) -> Result<LockListing, Error> {
     let tree_path = Some(mount.root.join(path.strip_prefix(&mount.point).unwrap_or(&path)));
 
     if mount.root == Path::new("/") {
-        let text = find_mount::read_control(&mount.point, file.name())?;
+        let text = match read_unlisted_locks(&mount.point, &path, file)? {
+            Some(text) => text,
+            None => find_mount::read_control(&mount.point, file.name())?,
+        };
         warn_if_cut_off(find_mount::status(&mount.point));
         return Ok(LockListing { text, tree_path });
     }
 
     // A mount of a subdirectory has no `.keepfs`, so read the listing from an xattr.
     let point = mount.point.clone();
-    let name = format!("user.keepfs.{}", file.name());
-    let text = find_mount::with_timeout(&mount.point, move || {
-        let mut text = vec![0; find_mount::XATTR_BYTES_MAX];
-        let length = rustix::fs::getxattr(point, name, &mut text[..])?;
-        Ok(text[..length].to_vec())
-    })?;
+    let text = find_mount::with_timeout(&mount.point, move || locks_below(&point, file))?;
     let text = text.map_err(Error::file("list the locks of", &mount.point))?;
     Ok(LockListing { text, tree_path })
+}
+
+/// Returns the locks of `path` if the user may not list a directory above it, so that the listing
+/// of the whole mount lacks their names.
+fn read_unlisted_locks(
+    mount: &Path,
+    path: &Path,
+    file: ControlFile,
+) -> Result<Option<Vec<u8>>, Error> {
+    if geteuid().is_root() || path == mount {
+        return Ok(None);
+    }
+
+    let top = mount.to_owned();
+    let asked = path.to_owned();
+    let read = find_mount::with_timeout(mount, move || {
+        let is_closed =
+            |it: &Path| access(it, Access::READ_OK | Access::EXEC_OK) == Err(Errno::ACCESS);
+        let mut above = asked.ancestors().skip(1).take_while(|it| it.starts_with(&top));
+        above.any(is_closed).then(|| locks_below(&asked, file)).transpose()
+    });
+
+    // The listing of the whole mount is also needed while lookups wait for a quorum.
+    match read.unwrap_or(Ok(None)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map_err(Error::file("list the locks of", path)),
+    }
+}
+
+fn locks_below(path: &Path, file: ControlFile) -> io::Result<Vec<u8>> {
+    let mut text = vec![0; find_mount::XATTR_BYTES_MAX];
+    let length = getxattr(path, format!("user.keepfs.{}", file.name()), &mut text[..])?;
+    Ok(text[..length].to_vec())
 }
 
 /// Returns the daemon to ask about `path`: the local replica that serves its mount or, on an

@@ -13,7 +13,7 @@ use crate::cluster::Status;
 use crate::console::member_view::MemberView;
 use crate::edits::graft::publish::{PublishRequest, Published};
 use crate::edits::graft::{Caller, Step};
-use crate::edits::history::{Action, Request, normalize};
+use crate::edits::history::{Action, Request, Viewer, normalize};
 use crate::edits::saved_tree::SavedTree;
 use crate::edits::tree_restore::{TreePlace, TreeRestore};
 use crate::error::Error;
@@ -73,13 +73,23 @@ impl TreeAccess for Replicas<'_> {
         &self,
         path: &Path,
         action: Action,
+        allows_new_readers: bool,
         emit: Emit<'_>,
     ) -> Result<io::Result<()>, Error> {
         let groups = getgroups().unwrap_or_default().iter().map(|id| id.as_raw()).collect();
         let caller = Caller { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups };
         let request = Request { path: path.as_os_str().as_bytes().into(), action };
 
-        self.query(&Query::History { request, caller }, |it| emit(serde_json::from_slice(it)?))
+        if matches!(action, Action::List { .. }) {
+            let query = Query::History { request, caller };
+            return self.query(&query, |it| emit(serde_json::from_slice(it)?));
+        }
+
+        // No replica proposes in this host's name.
+        let remote = RemoteTree::connect(self.site, ObserverKind::Process, &["/"])?.warn_if_stale();
+        let cluster = &**remote.files.cluster();
+        let viewer = Viewer::without_mount(cluster, caller);
+        remote.unless_refused(request.run(cluster, &viewer, allows_new_readers, emit))
     }
 
     fn publish(
@@ -179,10 +189,8 @@ impl Replicas<'_> {
             taken.is_ok()
         };
 
-        let kind = if query.needs_session() { ObserverKind::Process } else { ObserverKind::Reader };
-        if !query.needs_session()
-            && let Some(outcome) = query.ask(&self.site.observer_config(kind)?, sink)
-        {
+        let kind = ObserverKind::Reader;
+        if let Some(outcome) = query.ask(&self.site.observer_config(kind)?, sink) {
             return Ok(taken.and(outcome));
         }
 

@@ -27,8 +27,13 @@ pub trait TreeAccess {
     /// Refuses to undo a symbolic link whose target has changed after it. The user may mean either.
     fn check_link(&self, path: &Path) -> Result<(), Error>;
     /// Lists, reverts or erases changes. The outer error is that of the connection.
-    fn history(&self, path: &Path, action: Action, emit: Emit<'_>)
-    -> Result<io::Result<()>, Error>;
+    fn history(
+        &self,
+        path: &Path,
+        action: Action,
+        allows_new_readers: bool,
+        emit: Emit<'_>,
+    ) -> Result<io::Result<()>, Error>;
 
     /// Runs `request` for a directory that need not exist. The outer error is that of the way.
     fn publish(

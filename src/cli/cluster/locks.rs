@@ -10,7 +10,8 @@ use std::process::ExitCode;
 /// List locks with their holders and waiters.
 ///
 /// With PATH, lists the locks on that file or below that directory. This reads from the mount and
-/// works for any user.
+/// works for any user. A name in a directory that you may not list is shown as `(private)`, unless
+/// the lock is yours.
 ///
 /// Without PATH, lists all locks in the cluster. On a replica this asks the daemon, which requires
 /// root or the daemon's user. On an observer it reads from the mount.

@@ -26,6 +26,8 @@ use std::process::{ExitCode, Stdio};
 /// All files change together on every host, or none does. Files with equal contents and modes are
 /// not touched, and one `keepfs undo DIR` reverts the rest. Symbolic links are copied as links.
 /// Owners, times and `.git` are not copied. The limits are 20,000 entries and 80 MiB.
+///
+/// Files get the modes of SOURCE. If that would let more users read one, the command fails.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -46,6 +48,9 @@ pub struct Args {
     /// Let --delete remove everything if SOURCE has no files.
     #[arg(long, requires = "delete")]
     force: bool,
+    /// Go on even if more users could then read a file or directory.
+    #[arg(long)]
+    allow_new_readers: bool,
     /// Neither publish nor remove what matches this pattern, as in .gitignore. Can be repeated.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
@@ -73,6 +78,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         deletes: args.delete,
         exclude: args.exclude.clone(),
         dry_run: args.dry_run,
+        allows_new_readers: args.allow_new_readers,
     };
     let absolute_links = absolute_links(&request.source, &directory);
     let published = args.site.tree().publish(&directory, request)?;
@@ -91,7 +97,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
 
     print_changes(args, &published);
-    print_warnings(&published.remarks);
+    print_warnings(args, &published.remarks);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -128,8 +134,8 @@ fn print_changes(args: &Args, Published { steps, remarks }: &Published) {
     print_line(format!("{lines}{summary}{}", if args.dry_run { " (dry run)" } else { "" }));
 }
 
-fn print_warnings(remarks: &Remarks) {
-    for change in remarks.modes.iter().filter(|it| it.opens()) {
+fn print_warnings(args: &Args, remarks: &Remarks) {
+    for change in remarks.modes.iter().filter(|it| it.opens() && !args.allow_new_readers) {
         print_error(format_args!(
             "warning: mode {:04o} opens {} to more users; to keep it private, give it mode {:04o} \
              in the source, and publish again",

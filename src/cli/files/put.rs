@@ -17,8 +17,8 @@ use std::process::{Command, ExitCode, Stdio};
 /// The contents change in one step on every host. A missing file is created. An existing one keeps
 /// its owner, group, mode, extended attributes, fence, hard links and locks. If it cannot be
 /// written in place, a new file with its mode replaces it, and can become yours. If that would lose
-/// a fence, the command fails. The input is limited to 16 MiB. Without --cluster, the path must be
-/// in a keepfs mount.
+/// a fence or a lock, the command fails. The input is limited to 16 MiB. Without --cluster, the
+/// path must be in a keepfs mount.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:

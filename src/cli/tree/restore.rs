@@ -24,7 +24,8 @@ use std::path::{Path, PathBuf};
 /// With DIR, that directory gets the contents of the saved one, as new changes. Missing entries are
 /// created, and those that differ are overwritten. Others stay, unless you pass --delete. Owners,
 /// modes, links, extended attributes, roles, fences and the ACLs of znodes are restored. Backup
-/// snapshots, tickets and ephemeral entries are never changed.
+/// snapshots, tickets and ephemeral entries are never changed. The restore is refused if more users
+/// could then read an existing entry, or if a new file would replace a locked one.
 ///
 /// With --data, `keepfs up` or `keepfs serve` starts a single-replica cluster from the new
 /// directory. Further replicas join it with empty directories.
@@ -58,6 +59,9 @@ pub struct Args {
     /// Accept the copy of a whole tree that has nothing in it, as a new cluster's has.
     #[arg(long)]
     allow_empty: bool,
+    /// Go on even if more users could then read a file or directory.
+    #[arg(long)]
+    allow_new_readers: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -123,8 +127,13 @@ fn into_cluster(args: &Args, directory: &Path) -> Result<(), Error> {
     let Destination { place: to, restore } = tree.find_destination(directory)?;
     let saved = load(args)?;
     let extra = if args.delete { Extra::Remove } else { Extra::Keep };
-    let request =
-        TreeRestore { from: source_path(args, &saved)?, to, extra, dry_run: args.dry_run };
+    let request = TreeRestore {
+        from: source_path(args, &saved)?,
+        to,
+        extra,
+        dry_run: args.dry_run,
+        allows_new_readers: args.allow_new_readers,
+    };
 
     let bar = ProgressBar::new_spinner();
     let mut steps = Vec::new();

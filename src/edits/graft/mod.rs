@@ -4,19 +4,21 @@ mod commit;
 mod proposer;
 pub(crate) mod publish;
 pub(crate) mod remarks;
+pub(crate) mod widening;
 
 pub(crate) use crate::tree::graft::{Action, Caller, Extra};
 pub(crate) use commit::{Commit, Stop};
 
 use crate::cluster::issuer::Issuer;
 use crate::cluster::{Cluster, Failure};
-use crate::tree::graft::{PlanError, Planner};
+use crate::tree::graft::{PlanError, PlannedEdit, Planner, Readers};
 use crate::tree::history::Extent;
 use crate::tree::{Ino, Refusal, SessionId, Tree};
 use crate::util::terminal::without_errno;
 use crate::util::{escape, oneshot};
 use serde::{Deserialize, Serialize};
 use std::{fmt, io};
+use widening::{NewReaders, Widening};
 
 /// A request to make `to` in the cluster equal to `from` in `source`.
 ///
@@ -31,6 +33,8 @@ pub(crate) struct Graft<'a> {
     pub dry_run: bool,
     /// A further tree whose versions and sequence counters the result must not fall below.
     pub floor: Option<&'a Tree>,
+    /// Says whether a path may get new readers.
+    pub may_widen: &'a dyn Fn(&[u8]) -> bool,
 }
 
 /// A change to one path.
@@ -59,6 +63,13 @@ pub(crate) enum GraftError {
     )]
     Followed { path: String },
     #[error(
+        "{}: its lock is held, and it cannot be changed in place; nothing was changed",
+        escape::message(path)
+    )]
+    Locked { path: String },
+    #[error("the tree: {0}")]
+    NewReaders(NewReaders),
+    #[error(
         "{}: {}; stopped after {done}: run the command again to finish",
         escape::message(path),
         explain(*failure)
@@ -73,18 +84,21 @@ impl Graft<'_> {
         cluster: &dyn Cluster,
         report: &mut dyn FnMut(&Step),
     ) -> Result<Summary, GraftError> {
-        let Graft { source, from, to, ref caller, extra, dry_run, floor } = *self;
+        let Graft { source, from, to, ref caller, extra, dry_run, floor, .. } = *self;
         let unchanged = |failure| GraftError::Unchanged { path: shown(to), failure };
         let session = current_tree(cluster).and_then(|_| session(cluster)).map_err(unchanged)?;
 
         // The session may have just opened. The plan is held to its scope only if the copy has it.
-        let mut target = cluster.frozen();
+        let before = cluster.frozen();
+        let mut target = before.clone();
         let origin =
             Issuer::new("keepfs tree restore", Extent::Whole).origin(caller.uid, target.zxid());
         let planner = Planner { source, from, to, caller, extra, floor, session };
         let plan =
             planner.plan(&mut target).map_err(|error| GraftError::of_plan(error, &target))?;
-        drop(target);
+        check_locks(&plan, &before, &target)?;
+        self.check_readers(&plan, &before)?;
+        drop((before, target));
 
         let mut commit = Commit {
             cluster,
@@ -103,6 +117,30 @@ impl Graft<'_> {
             }
             Err(Stop::Guard { .. }) => unreachable!("the plan has no guards"),
         }
+    }
+
+    fn check_readers(&self, plan: &[PlannedEdit], before: &Tree) -> Result<(), GraftError> {
+        let widening = |PlannedEdit { edit, readers, .. }: &PlannedEdit| {
+            let new = readers.as_ref().filter(|_| !(self.may_widen)(&edit.path))?;
+            Widening::of(&edit.path, &Readers::at(before, &edit.path)?, new, self.caller.uid)
+        };
+
+        let widenings = Vec::from_iter(plan.iter().filter_map(widening));
+        Widening::refuse(&widenings).map_err(GraftError::NewReaders)
+    }
+}
+
+/// Fails if a plan gives the name of a locked file to another inode, which would be a second lock.
+fn check_locks(plan: &[PlannedEdit], before: &Tree, after: &Tree) -> Result<(), GraftError> {
+    let is_replaced = |path: &[u8]| {
+        let inodes = before.at_path(path).zip(after.at_path(path));
+        inodes.is_some_and(|(old, new)| old != new && before.lock_holder(old).is_some())
+    };
+
+    let mut removals = plan.iter().filter(|it| it.action == Some(Action::Remove));
+    match removals.find(|it| is_replaced(&it.edit.path)) {
+        Some(planned) => Err(GraftError::Locked { path: shown(&planned.edit.path) }),
+        None => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::proposer::{Proposer, unchanged};
 use super::remarks::{Remarks, Sight};
+use super::widening::Widening;
 use super::{Action, GraftError, Step, current_tree, nearest_inode, shown};
 use crate::cluster::Cluster;
 use crate::cluster::issuer::Issuer;
@@ -9,7 +10,7 @@ use crate::cluster::job_runs::latest_runs;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::limits::{PUBLISHED_BYTES_MAX, PUBLISHED_ENTRIES_MAX};
 use crate::tree::graft::{
-    Caller, Comparison, PlanError, PublicationPlan, PublishedEdit, RefusedEdit, Shown,
+    Caller, Comparison, PlanError, PublicationPlan, PublishedEdit, Readers, RefusedEdit, Shown,
 };
 use crate::tree::history::Extent;
 use crate::tree::{Attributes, Ino, Refusal, Tree};
@@ -39,6 +40,8 @@ pub(crate) struct PublishRequest {
     pub deletes: bool,
     pub exclude: Vec<String>,
     pub dry_run: bool,
+    /// A daemon of 0.1.9 ignores this byte, and its commands do not send it.
+    pub allows_new_readers: bool,
 }
 
 /// The entries that are neither published nor removed.
@@ -103,6 +106,7 @@ impl PublishRequest {
         for attempt in 1..=ATTEMPTS_MAX {
             let mut tree = current_tree(cluster).map_err(unchanged)?;
             let plan = self.plan(&tree, &caller, overrides)?;
+            self.check_readers(&plan, &tree, &publisher)?;
             let mut remarks = Remarks::of(&plan, &tree);
             let edits = plan.edits;
             let to_step =
@@ -152,6 +156,16 @@ impl PublishRequest {
         self.source
             .values()
             .any(|it| matches!(&it.node, NewNode::Symlink { target } if leads_up(target)))
+    }
+
+    fn check_readers(&self, plan: &PublicationPlan, tree: &Tree, by: &Publisher) -> io::Result<()> {
+        let widening = |edit: &PublishedEdit| {
+            let new = edit.new_readers(tree, by)?;
+            Widening::of(&edit.path, &Readers::at(tree, &edit.path)?, &new, by.uid)
+        };
+
+        let checked = plan.edits.iter().filter(|_| !self.allows_new_readers);
+        Widening::refuse(&Vec::from_iter(checked.filter_map(widening))).map_err(io::Error::other)
     }
 
     fn plan(

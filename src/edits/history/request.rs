@@ -60,6 +60,7 @@ impl Request {
         &self,
         cluster: &dyn Cluster,
         viewer: &Viewer<'_>,
+        allows_new_readers: bool,
         emit: &dyn Fn(Output) -> io::Result<()>,
     ) -> io::Result<()> {
         let path = &normalize(&self.path)?;
@@ -72,7 +73,18 @@ impl Request {
                 let force = matches!(self.action, Action::ForcedUndo { .. });
                 let issuer = Issuer::new("keepfs undo", Extent::Whole);
                 let origin = issuer.origin(viewer.caller.uid, cluster.tree().zxid());
-                Undo { cluster, viewer, origin, path, dry_run, force, seen: None, emit }.run(to)
+                Undo {
+                    cluster,
+                    viewer,
+                    origin,
+                    path,
+                    dry_run,
+                    force,
+                    allows_new_readers,
+                    seen: None,
+                    emit,
+                }
+                .run(to)
             }
             Action::Erase => erase(cluster, viewer, path),
         }

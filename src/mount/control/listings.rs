@@ -5,7 +5,9 @@
 //! they arrived. Readers that would get the same text share one rendering.
 
 use super::ControlFile;
+use super::reader::Reader;
 use crate::cluster::{Cluster, jobs};
+use crate::edits::graft::Caller;
 use crate::mount::options::Options;
 use crate::mount::view::View;
 use crate::report::{rows, text};
@@ -26,6 +28,8 @@ const TEXTS_BYTES_MAX: usize = 64 << 20;
 const REST_MAX: Duration = Duration::from_secs(1);
 /// Rendering that takes less than this needs no rest.
 const REST_THRESHOLD: Duration = Duration::from_millis(5);
+/// Stands for a name that the reader may not see.
+const PRIVATE: &[u8] = b"(private)";
 
 /// The content of a control file, shared by its readers.
 pub type Text = Arc<Vec<u8>>;
@@ -43,7 +47,7 @@ pub struct Listings {
 
 struct ListingRequest {
     file: ControlFile,
-    uid: u32,
+    reader: Reader,
     /// If set, only locks on this inode and below are listed.
     below: Option<Ino>,
     callback: OnRendered,
@@ -58,8 +62,8 @@ impl Listings {
         Ok(Listings { requests, _threads: Some(threads) })
     }
 
-    /// Renders one listing of the whole tree as user `uid` may see it, and waits for it. Returns
-    /// `None` as described at [`OnRendered`].
+    /// Renders one listing of the whole tree for a user who may read all of it, and waits for it.
+    /// Returns `None` as described at [`OnRendered`].
     pub(crate) fn render_once(
         cluster: Arc<dyn Cluster>,
         file: ControlFile,
@@ -67,7 +71,8 @@ impl Listings {
     ) -> io::Result<Option<Text>> {
         let listings = Listings::start(cluster)?;
         let (sender, receiver) = crossbeam_channel::bounded(1);
-        listings.ask(file, uid, Box::new(move |text| drop(sender.send(text))));
+        let reader = Reader { uid, rights: Caller::ROOT };
+        listings.ask(None, file, reader, Box::new(move |text| drop(sender.send(text))));
         Ok(receiver.recv().ok().flatten())
     }
 
@@ -86,15 +91,16 @@ impl Listings {
         Ok(Listings { requests, _threads: None })
     }
 
-    /// Requests a listing (see [`ControlFile::is_listing`]) as user `uid` may see it.
-    pub fn ask(&self, file: ControlFile, uid: u32, callback: OnRendered) {
-        self.ask_below(None, file, uid, callback);
-    }
-
-    /// Like [`Listings::ask`], but lists only the locks at or below the inode `below`, if it is
-    /// set.
-    pub fn ask_below(&self, below: Option<Ino>, file: ControlFile, uid: u32, callback: OnRendered) {
-        if let Err(request) = self.requests.send(ListingRequest { file, uid, below, callback }) {
+    /// Requests a listing (see [`ControlFile::is_listing`]) as `reader` may see it. If `below` is
+    /// set, it has only the locks at or below that inode, which the reader must have reached.
+    pub(in crate::mount) fn ask(
+        &self,
+        below: Option<Ino>,
+        file: ControlFile,
+        reader: Reader,
+        callback: OnRendered,
+    ) {
+        if let Err(request) = self.requests.send(ListingRequest { file, reader, below, callback }) {
             (request.callback)(None);
         }
     }
@@ -127,17 +133,17 @@ fn render_all(
     // Take the copy in one step, read it without a lock, and free it on this thread.
     let (tree, own) = (cluster.frozen(), cluster.session());
     let now = wall_clock();
-    let mut texts: BTreeMap<(ControlFile, u32, Option<Ino>), Option<Text>> = BTreeMap::new();
-    for ListingRequest { file, uid, below, callback: then } in requests {
-        let text = texts.entry((file, uid, below)).or_insert_with(|| {
+    let mut texts: BTreeMap<(ControlFile, Reader, Option<Ino>), Option<Text>> = BTreeMap::new();
+    for ListingRequest { file, reader, below, callback: then } in requests {
+        let uid = reader.uid;
+        let locks = || describe_locks(cluster, &tree, view, &reader, below);
+        let text = texts.entry((file, reader.clone(), below)).or_insert_with(|| {
             quota.has_room(uid).then(|| {
                 let text = match file {
                     ControlFile::Sessions => text::sessions(&jobs::sessions(&tree), own, now),
                     ControlFile::SessionsJson => rows::sessions(&jobs::sessions(&tree), own),
-                    ControlFile::LocksJson => {
-                        rows::locks(&describe_locks(cluster, &tree, view, below), uid)
-                    }
-                    _ => text::locks(&describe_locks(cluster, &tree, view, below), now, uid),
+                    ControlFile::LocksJson => rows::locks(&locks(), uid),
+                    _ => text::locks(&locks(), now, uid),
                 };
                 let text = Text::new(text.into_bytes());
                 quota.add(uid, &text);
@@ -148,11 +154,13 @@ fn render_all(
     }
 }
 
-/// Returns the locks within the mounted subtree, with their paths and hosts.
+/// Returns the locks within the mounted subtree, with their paths and hosts. Of the locks of other
+/// users, the reader gets only the names that it could find by listing directories.
 fn describe_locks(
     cluster: &dyn Cluster,
     tree: &Tree,
     mounted: &View,
+    reader: &Reader,
     below: Option<Ino>,
 ) -> Vec<text::Lock> {
     let mut paths: BTreeMap<Ino, Option<Arc<[u8]>>> = BTreeMap::new();
@@ -169,8 +177,23 @@ fn describe_locks(
     }
 
     let locks = locks.into_iter().filter(|view| view.ino != jobs::REGISTRY);
-    let described = locks.filter_map(|view| {
-        let path = paths.entry(view.ino).or_insert_with(|| path_of(view.ino)).clone()?;
+    let top = below.unwrap_or(mounted.root);
+    let described = locks.filter_map(|mut view| {
+        let ino = view.ino;
+        let mut path = paths.entry(ino).or_insert_with(|| path_of(ino)).clone()?;
+
+        if view.uid != reader.uid {
+            let is_found = path.is_empty() || reader.may_find(ino, top, tree, mounted);
+            if !is_found {
+                path = PRIVATE.into();
+            }
+            if let Some((name, _)) = &mut view.ticket
+                && !(is_found && reader.may_list(ino, tree, mounted))
+            {
+                *name = PRIVATE.into();
+            }
+        }
+
         let host = tree.host_or_address(view.session).unwrap_or_default().into();
         Some(text::Lock { path, host, view })
     });

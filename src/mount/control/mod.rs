@@ -5,8 +5,10 @@
 //! that `find`, `cp -a` and `du` skip it.
 
 mod listings;
+mod reader;
 
 pub use listings::{Listings, Text};
+pub(in crate::mount) use reader::Reader;
 
 use crate::cluster::Cluster;
 use crate::cluster::Status;
@@ -107,11 +109,17 @@ impl ControlFile {
 
     /// Returns the file's current content, or nothing for a listing. Reads only counters from the
     /// tree.
-    pub fn render(self, cluster: &dyn Cluster) -> Vec<u8> {
+    pub(in crate::mount) fn render(self, cluster: &dyn Cluster, reader: &Reader) -> Vec<u8> {
+        let examine = || {
+            let mut status = Status::examine(cluster);
+            reader.hide_backups(&mut status, &cluster.tree());
+            status
+        };
+
         match self {
-            ControlFile::Status => text::status(&Status::examine(cluster)),
+            ControlFile::Status => text::status(&examine()),
             ControlFile::StatusJson => {
-                let status = Status::examine(cluster);
+                let status = examine();
                 rows::json(&JudgedStatus::new(&status, &problems::find(&status)))
             }
             ControlFile::Members => text::members(&cluster.status().members),

@@ -42,10 +42,20 @@ const KEEP_ALIVE: Duration = Duration::from_millis(250);
 type Emit<'a> = &'a dyn Fn(Output) -> io::Result<()>;
 
 /// Runs a request on the mount at `mount`, and passes what it reports to `emit`.
-pub(crate) fn send(mount: &Path, request: &Request, emit: Emit<'_>) -> io::Result<()> {
+pub(crate) fn send(
+    mount: &Path,
+    request: &Request,
+    allows_new_readers: bool,
+    emit: Emit<'_>,
+) -> io::Result<()> {
+    // The flag is in the padding, which a command of 0.1.9 leaves zero and its daemon ignores.
     let mut encoded = [0; REQUEST_BYTES];
-    bincode::encode_into_slice(request, &mut encoded, bincode::config::standard())
-        .map_err(|_| rustix::io::Errno::NAMETOOLONG)?;
+    bincode::encode_into_slice(
+        (request, allows_new_readers),
+        &mut encoded,
+        bincode::config::standard(),
+    )
+    .map_err(|_| rustix::io::Errno::NAMETOOLONG)?;
     let file = open(mount, !request.action.is_read_only())?;
 
     // SAFETY: the opcode has the size of the argument, which the kernel only reads.
@@ -114,7 +124,10 @@ struct Upload {
 }
 
 enum Job {
-    History(Request),
+    History {
+        request: Request,
+        allows_new_readers: bool,
+    },
     /// An encoded [`PublishRequest`].
     Publish(Vec<u8>),
 }
@@ -138,12 +151,15 @@ impl Requests {
         let job = match command as Opcode {
             START => {
                 let config = bincode::config::standard().with_limit::<REQUEST_BYTES>();
-                Job::History(bincode::decode_from_slice(data, config).or(Err(Errno::EINVAL))?.0)
+                let decoded = bincode::decode_from_slice::<(Request, bool), _>(data, config);
+                let (request, allows_new_readers) = decoded.or(Err(Errno::EINVAL))?.0;
+                Job::History { request, allows_new_readers }
             }
             PUBLISH => Job::Publish(self.uploads.lock().remove(&fh).ok_or(Errno::EINVAL)?.bytes),
             _ => return Err(Errno::ENOTTY),
         };
-        let only_reads = matches!(&job, Job::History(request) if request.action.is_read_only());
+        let only_reads =
+            matches!(&job, Job::History { request, .. } if request.action.is_read_only());
         core.handles.get(fh).filter(|it| it.is_writable() || only_reads).ok_or(Errno::EBADF)?;
 
         let user = self.admit(caller.uid).ok_or(Errno::EBUSY)?;
@@ -216,7 +232,9 @@ fn run(core: &MountCore, caller: Caller, job: Job, lines: &Sender<Vec<u8>>) {
     };
     let viewer = Viewer { caller, root: core.view.root, effective: &|it| core.view.effective(it) };
     let outcome = match job {
-        Job::History(it) => it.run(&*core.cluster, &viewer, &emit).map(|()| Remarks::default()),
+        Job::History { request, allows_new_readers } => request
+            .run(&*core.cluster, &viewer, allows_new_readers, &emit)
+            .map(|()| Remarks::default()),
         Job::Publish(encoded) => run_publication(core, &viewer, encoded, &emit),
     };
 
@@ -227,9 +245,12 @@ fn run(core: &MountCore, caller: Caller, job: Job, lines: &Sender<Vec<u8>>) {
 fn run_publication(
     core: &MountCore,
     viewer: &Viewer<'_>,
-    encoded: Vec<u8>,
+    mut encoded: Vec<u8>,
     emit: Emit<'_>,
 ) -> io::Result<Remarks> {
+    // This is `allows_new_readers` if a command of 0.1.9 has sent the request.
+    encoded.push(0);
+
     let config = bincode::config::standard().with_limit::<UPLOAD_BYTES_MAX>();
     let decoded = bincode::decode_from_slice(&encoded, config).map_err(io::Error::other);
     let mut request: PublishRequest = decoded?.0;

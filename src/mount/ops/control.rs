@@ -1,9 +1,10 @@
 //! Lookups, attributes and listings of `.keepfs/`, whose inodes are not in the tree.
 
-use crate::mount::Mount;
+use crate::edits::graft;
 use crate::mount::backup::snapshots;
-use crate::mount::control::{self, ControlFile, Text};
+use crate::mount::control::{self, ControlFile, Reader, Text};
 use crate::mount::history::{self, is_history_inode};
+use crate::mount::{Caller, Mount};
 use crate::tree::{CONTROL_NAME, Ino};
 use fuser::{FileAttr, FileType, INodeNo};
 use std::sync::Arc;
@@ -77,22 +78,26 @@ impl Mount {
         dots.into_iter().chain(files).collect()
     }
 
-    /// Calls `callback` with the current text of a control file as user `uid` may see it, or `None`
+    /// Calls `callback` with the current text of a control file as `caller` may see it, or `None`
     /// if it cannot be rendered. Listings are rendered asynchronously.
     pub(super) fn control_text(
         self: &Arc<Self>,
         file: ControlFile,
-        uid: u32,
+        caller: Caller,
         callback: impl FnOnce(Option<Text>) + Send + 'static,
     ) {
+        // Root squashing hides no names.
+        let rights = if caller.uid == 0 { graft::Caller::ROOT } else { self.acting_user(caller) };
+        let reader = Reader { uid: caller.uid, rights };
+
         if file.is_listing() {
             return self.core.after_catching_up(self, move |mount| {
-                mount.listings.ask(file, uid, Box::new(callback))
+                mount.listings.ask(None, file, reader, Box::new(callback))
             });
         }
         let text = match file {
             ControlFile::Metrics => self.streams.metrics().into_bytes(),
-            _ => file.render(&*self.core.cluster),
+            _ => file.render(&*self.core.cluster, &reader),
         };
         callback(Some(Text::new(text)));
     }

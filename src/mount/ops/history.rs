@@ -21,8 +21,8 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 impl Mount {
-    /// Returns the ids with which the caller reads the history.
-    fn history_user(&self, caller: Caller) -> graft::Caller {
+    /// Returns the ids with which the caller reads the history and the control files.
+    pub(super) fn acting_user(&self, caller: Caller) -> graft::Caller {
         let (uid, gid) = match self.core.cluster.squashes(caller.uid) {
             true => (NOBODY, NOBODY),
             false => (caller.uid, caller.gid),
@@ -35,7 +35,7 @@ impl Mount {
     fn check_past(&self, caller: Caller, past: &Past, ino: Ino, access: u32) -> Result<(), Errno> {
         let (view, inode) = (&self.core.view, past.tree.attributes(ino).ok_or(Errno::ENOENT)?);
         let effective = &|inode| view.effective(inode);
-        let viewer = Viewer { caller: self.history_user(caller), root: view.root, effective };
+        let viewer = Viewer { caller: self.acting_user(caller), root: view.root, effective };
         // The kernel serves a cached listing to anyone who reaches the directory and passes its
         // past mode.
         let could_list = inode.is_directory() && viewer.is_granted(Viewer::READ, inode);
@@ -234,7 +234,7 @@ impl Mount {
         ioctl: (u32, &[u8]),
         reply: ReplyIoctl,
     ) {
-        match self.history_requests.start(&self.core, self.history_user(caller), fh, ioctl) {
+        match self.history_requests.start(&self.core, self.acting_user(caller), fh, ioctl) {
             Ok(()) => reply.ioctl(0, &[]),
             Err(errno) => reply.error(errno),
         }

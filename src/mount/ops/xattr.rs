@@ -1,5 +1,5 @@
 //! Extended attributes. `user.*` is stored in the tree, `user.keepfs.*` is computed, and other
-//! namespaces are not supported, except for [`FENCE_COUNT_XATTR`].
+//! namespaces are not supported, except for the few `system.keepfs.*` that `keepfs put` reads.
 
 use super::atomic::Occasion;
 use crate::backup_api::snapshots::SnapshotEntry;
@@ -8,7 +8,7 @@ use crate::cluster::mounted_inode::MountedInode;
 use crate::edits::history::Viewer;
 use crate::mount::backup::snapshots::{is_snapshot_inode, part};
 use crate::mount::backup::spool::spill;
-use crate::mount::control::{ControlFile, Text};
+use crate::mount::control::{ControlFile, Reader, Text};
 use crate::mount::history::PastInode;
 use crate::mount::is_virtual;
 use crate::mount::kernel::errno;
@@ -17,8 +17,8 @@ use crate::mount::{Caller, Mount, reply_empty};
 use crate::tree::znodes::ZnodeCommand;
 use crate::tree::{
     ATOMIC_XATTR, Attributes, BIND_XATTR, Command, FENCE_COUNT_XATTR, FENCE_XATTR, Ino, Kind,
-    LEASE_XATTR, NOBODY, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR, SQUASH_XATTR,
-    SessionId, Tree, XattrMode,
+    LEASE_XATTR, LOCKED_XATTR, Name, QUOTA_XATTR, ROLE_XATTR, Refusal, Role, SLOTS_XATTR,
+    SQUASH_XATTR, STORED_XATTR, SessionId, Tree, XattrMode,
 };
 use fuser::{Errno, ReplyEmpty, ReplyXattr};
 use std::sync::Arc;
@@ -171,15 +171,17 @@ impl Mount {
         if let Some(file @ (ControlFile::Locks | ControlFile::LocksJson)) =
             name.strip_prefix(VIRTUAL).and_then(ControlFile::named)
         {
-            let uid = if self.core.cluster.squashes(caller.uid) { NOBODY } else { caller.uid };
+            let rights = self.acting_user(caller);
+            let reader = Reader { uid: rights.uid, rights };
             let on_text = Box::new(move |text: Option<Text>| {
                 reply_xattr(text.map(|text| text.to_vec()).ok_or(Errno::EMFILE), size, reply);
             });
             return self.core.after_catching_up(self, move |mount| {
-                mount.listings.ask_below(Some(ino), file, uid, on_text)
+                mount.listings.ask(Some(ino), file, reader, on_text)
             });
         }
-        if matches!(name.strip_prefix(VIRTUAL), Some(b"holder" | b"token")) {
+        if matches!(name.strip_prefix(VIRTUAL), Some(b"holder" | b"token")) || name == LOCKED_XATTR
+        {
             let name = name.to_vec();
             return self.core.after_catching_up(self, move |mount| {
                 reply_xattr(mount.xattr_value(ino, &name), size, reply)
@@ -228,6 +230,14 @@ impl Mount {
     fn xattr_value(&self, ino: Ino, name: &[u8]) -> Result<Vec<u8>, Errno> {
         if name == FENCE_COUNT_XATTR {
             return Ok(self.core.cluster.tree().fence_count(ino).to_string().into_bytes());
+        }
+        if name == LOCKED_XATTR {
+            let is_locked = self.core.cluster.tree().lock_holder(ino).is_some();
+            return Ok(u8::from(is_locked).to_string().into_bytes());
+        }
+        if name == STORED_XATTR {
+            let file = self.core.cluster.tree().attributes(ino).ok_or(Errno::ENODATA)?;
+            return Ok(format!("{} {} {}", file.mode, file.uid, file.gid).into_bytes());
         }
         if !name.starts_with(b"user.") {
             // The kernel queries `security.capability` by itself and expects ENODATA if it is

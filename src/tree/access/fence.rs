@@ -17,6 +17,10 @@ pub const FENCE_XATTR: &[u8] = b"user.keepfs.fence";
 /// The xattr with [`Tree::fence_count`]. In its namespace, the kernel demands no permission to read
 /// the file, which a user who can replace the file may lack.
 pub(crate) const FENCE_COUNT_XATTR: &[u8] = b"system.keepfs.fences";
+/// Like [`FENCE_COUNT_XATTR`], with 1 if the file is locked, and else 0.
+pub(crate) const LOCKED_XATTR: &[u8] = b"system.keepfs.locked";
+/// Like [`FENCE_COUNT_XATTR`], with the mode, uid and gid in decimal, whatever a mount shows.
+pub(crate) const STORED_XATTR: &[u8] = b"system.keepfs.stored";
 
 impl Txn<'_> {
     /// Checks that the proposing session holds the lock of every fence that `command` touches. Lock

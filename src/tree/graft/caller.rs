@@ -21,7 +21,7 @@ pub(crate) enum Action {
 pub(crate) type Shown<'a> = &'a dyn Fn(Attributes) -> Attributes;
 
 /// A user with its groups.
-#[derive(Clone, Debug, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Caller {
     pub uid: u32,
     pub gid: u32,

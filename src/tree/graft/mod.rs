@@ -14,6 +14,7 @@ mod one_step;
 mod plan;
 mod publication;
 mod publication_plan;
+mod readers;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -24,3 +25,4 @@ pub(crate) use one_step::OneStep;
 pub(crate) use plan::{Extra, PlanError, PlannedEdit, Planner};
 pub(crate) use publication::{Publication, PublishedEdit, Publisher};
 pub(crate) use publication_plan::{Comparison, KeptFor, PublicationPlan, Source, SourceEntry};
+pub(crate) use readers::Readers;

@@ -29,7 +29,7 @@ impl OneStep {
     }
 
     fn add(&mut self, planned: &PlannedEdit, target: &Tree) -> Option<()> {
-        let PlannedEdit { edit, action, guard } = planned;
+        let PlannedEdit { edit, action, guard, .. } = planned;
         let path = &edit.path;
 
         let kind = match &edit.operation {
@@ -77,7 +77,7 @@ impl PlannedEdit {
     pub fn following(edit: Edit, published: &Tree) -> PlannedEdit {
         let is_put = matches!(edit.operation, Operation::Put(_));
         let guard = is_put.then(|| Guard::of(published, &edit.path));
-        PlannedEdit { edit, action: None, guard }
+        PlannedEdit { edit, action: None, guard, readers: None }
     }
 }
 

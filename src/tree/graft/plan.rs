@@ -3,6 +3,7 @@
 use super::caller::{Action, Caller, require};
 use super::command::{Edit, Operation, Put};
 use super::guard::Guard;
+use super::readers::Readers;
 use super::state::{Counters, State};
 use crate::limits::DEPTH_MAX;
 use crate::tree::txn::Txn;
@@ -25,6 +26,8 @@ pub(crate) struct PlannedEdit {
     pub action: Option<Action>,
     /// What must hold before the edit. `None` if that is not asked for, or is the plan's own work.
     pub guard: Option<Guard>,
+    /// Who may read the path afterward, if the edit can change that.
+    pub readers: Option<Readers>,
 }
 
 impl PlannedEdit {
@@ -43,7 +46,7 @@ impl PlannedEdit {
         let operation = Operation::Finish { mtime: Some(then.mtime), lifetime: None };
         let edit = Edit { path, operation };
         let is_due = then.mtime != now.mtime && caller.owns(&now);
-        is_due.then_some(PlannedEdit { edit, action: Some(Action::Update), guard })
+        is_due.then_some(PlannedEdit { edit, action: Some(Action::Update), guard, readers: None })
     }
 }
 
@@ -415,10 +418,13 @@ impl Walk<'_> {
             (guard == Guard::Absent || guard == Guard::of(original, path)).then_some(guard)
         });
 
+        let sets_readers = matches!(operation, Operation::Put(_) | Operation::Link(_));
         let edit = Edit { path: path.to_vec(), operation };
         let mut txn = Txn::new(self.target, self.inputs.session);
         txn.apply_edit(self.inputs.caller, &edit).map_err(at(path))?;
-        self.edits.push(PlannedEdit { edit, action, guard });
+
+        let readers = sets_readers.then(|| Readers::at(self.target, path)).flatten();
+        self.edits.push(PlannedEdit { edit, action, guard, readers });
         Ok(())
     }
 }

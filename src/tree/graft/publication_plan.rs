@@ -3,7 +3,9 @@
 use super::caller::{Action, Caller, Shown, WRITE, require};
 use super::guard::Guard;
 use super::plan::PlanError;
-use super::publication::{EditKind, PERMISSIONS, PublishedEdit};
+use super::publication::{EditKind, PERMISSIONS, PublishedEdit, Publisher};
+use super::readers::Readers;
+use crate::tree::inode::set_id::SET_GID;
 use crate::tree::{Attributes, Ino, Kind, NewNode, Refusal, Role, Tree};
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -72,6 +74,20 @@ impl PublishedEdit {
             | EditKind::Update { mode: Some(mode), .. } => Some(mode & PERMISSIONS),
             _ => None,
         }
+    }
+
+    /// Returns who may read the path afterward, if it replaces a file of `tree` or sets a mode.
+    pub fn new_readers(&self, tree: &Tree, by: &Publisher) -> Option<Readers> {
+        let mode = self.new_mode()?;
+        let old = Readers::at(tree, &self.path)?;
+        if self.action() == Some(Action::Update) {
+            return Some(Readers { mode: old.mode & !PERMISSIONS | mode, ..old });
+        }
+
+        let slash = self.path.iter().rposition(|byte| *byte == b'/')?;
+        let parent = Readers::at(tree, &self.path[..slash])?;
+        let gid = if parent.mode & SET_GID == 0 { by.gid } else { parent.gid };
+        Some(Readers { kind: Kind::File, mode, uid: by.uid, gid, acl: None })
     }
 }
 

@@ -111,6 +111,40 @@ END
 }
 
 #[test]
+fn it_fails_rather_than_replace_a_locked_file() {
+    if !can_mount() || !is_root() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    let script = r#"trap 'echo "$way, $prepare: $BASH_COMMAND" >&2' ERR
+        chmod 755 .; touch keepfs; mount --bind $k keepfs
+        $k limits --at a --file-size 4MiB
+        root_put() { $k file put a/d/f; }
+        user_put() { setpriv --reuid 7 --regid 7 --clear-groups ./keepfs file put a/d/f; }
+
+        while read -r way lines prepare; do
+            mkdir -m 777 a/d; echo old > a/d/f
+            eval "$prepare"
+            seq $lines > new
+            exec 9< b/d/f; flock 9
+            { $way < new 2>&1 || :; } | grep 'cannot write.*it is locked'
+            test "$(ls -A b/d) $(cat b/d/f)" = 'f old'
+
+            flock -u 9; exec 9<&-
+            $way < new; cmp new b/d/f
+            rm -rf a/d a/link
+        done <<'END'
+            user_put 9      :
+            user_put 9      chmod 600 a/d/f
+            user_put 9      $k role a/d --atomic
+            root_put 300000 :
+            root_put 300000 ln a/d/f a/link
+END"#;
+
+    sh(&cluster, script);
+}
+
+#[test]
 fn a_reader_finishes_the_version_that_it_began() {
     if !can_mount() {
         return;

@@ -125,3 +125,15 @@ fn a_publication_spares_and_names_what_it_would_harm() {
 fn put_replaces_what_it_cannot_write() {
     run("put", "");
 }
+
+/// H9.
+#[test]
+fn no_command_gives_a_file_new_readers_unasked() {
+    run("new_readers", "");
+}
+
+/// L5.
+#[test]
+fn no_report_shows_a_private_name() {
+    run("private_names", "");
+}

@@ -24,9 +24,9 @@ for by in by_mount by_cluster; do
     ln -s ../archive/key src/dead; ln -s "$work/src/conf" src/local
     ln -s keys/key src/inside; ln -s ../$by.link src/beside; ln -s /dev/null src/masked
     for flag in --dry-run --delete; do
-        $by $flag src >said 2>warned
+        $by $flag --allow-new-readers src >said 2>warned
         equal "$(grep -o 'mode .*' said | xargs)" 'mode 0644 to 0755 mode 0700 to 0755 mode 0600 to 0644'
-        equal "$(sed -E "s,.*/$by/([^ ]*) .*,\1," warned | xargs)" 'keys keys/key dead local'
+        equal "$(sed -E "s,.*/$by/([^ ]*) .*,\1," warned | xargs)" 'dead local'
     done
 done
 

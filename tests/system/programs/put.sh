@@ -24,6 +24,9 @@ while read -r directory expected prepare <&3; do
         [ $name != locked ] || eval "${files[$name]}"
         if setpriv --reuid 7 --regid 7 --groups 9 keepfs put $f <$input 2>error; then
             cmp $input o/${f#h/}
+            [ $name != locked ] || never flock -n o/${f#h/} true
+        elif [[ $name.$input = locked.large && $directory != atomic ]]; then
+            holds $f old
         else
             [[ ! $name =~ $expected ]] || fail "$(cat error)"
         fi

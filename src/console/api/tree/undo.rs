@@ -4,6 +4,7 @@ use super::view::{ROWS_MAX, TreePath, committed_tree};
 use crate::cluster::history::When;
 use crate::console::reply::{self, Reply};
 use crate::console::{call::Call, error::ApiError, name::Name};
+use crate::edits::graft::widening::Widening;
 use crate::edits::graft::{Action, Caller, Summary};
 use crate::edits::history::{
     CommandRow, Output, Outside, Undo, Viewer, file_text, past_at, unified_diff,
@@ -39,6 +40,8 @@ struct Request {
     path: TreePath,
     to: Option<ZxidText>,
     seen: Option<ZxidText>,
+    #[serde(default)]
+    allow_new_readers: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -53,6 +56,7 @@ struct Report {
     outside: Option<Outside>,
     /// Each path that is left alone, with the reason.
     left: Vec<String>,
+    new_readers: Vec<Widening>,
     #[serde(skip)]
     is_finished: bool,
 }
@@ -108,6 +112,8 @@ struct Preview {
 /// - `outside`: The command's changes elsewhere: `state` is `changed`, with `paths` and
 ///   `directory`, or `unknown`; or null
 /// - `left`: The paths that are left alone, each with its reason, as text
+/// - `new_readers`: The first 1,000 paths that more users could then read, each with its `path`,
+///   and the `change` of its mode, owner or ACL as text
 /// - `diff`: For a text file, the change of its content
 /// - `seen`: The value to pass to the undo
 pub(super) fn preview(call: &Call) -> Reply {
@@ -127,7 +133,8 @@ pub(super) fn preview(call: &Call) -> Reply {
 
 /// Takes the body of the preview plus `seen`, and runs the undo. It returns the same fields,
 /// without `diff` and `seen`. If anything at or below the path has changed since the preview, it
-/// changes nothing and answers 409.
+/// changes nothing and answers 409. So it does if the preview lists `new_readers`, unless the body
+/// has `"allow_new_readers": true`.
 ///
 /// Unlike an edit, an undo is not atomic. If it must leave a path alone, as after a write that
 /// arrives while it runs, it reverts the others and answers 409.
@@ -153,7 +160,18 @@ impl Request {
             (&Viewer::without_mount(cluster, Caller::ROOT), self.seen.map(|it| it.0));
         let origin = call.origin();
         let path = &self.path.0;
-        let undo = Undo { cluster, viewer, origin, path, dry_run, force: false, seen, emit };
+        let allows_new_readers = dry_run || self.allow_new_readers;
+        let undo = Undo {
+            cluster,
+            viewer,
+            origin,
+            path,
+            dry_run,
+            force: false,
+            allows_new_readers,
+            seen,
+            emit,
+        };
         let outcome = undo.run(self.to.map(|to| When::Zxid(to.0)));
         // A preview lists the paths that would be left alone. An undo fails because of them.
         if dry_run && report.borrow().is_finished {
@@ -186,6 +204,7 @@ impl Report {
                 self.left = report.left.iter().map(ToString::to_string).collect();
                 self.reverted = report.reverted.map(Command::from);
                 self.previous = report.previous.map(Command::from);
+                self.new_readers = report.new_readers;
                 self.outside = report.outside;
                 self.is_finished = true;
             }

@@ -7,6 +7,7 @@
 mod grouping;
 mod paths;
 mod planning;
+mod readers;
 mod report;
 mod search;
 mod sparing;
@@ -17,18 +18,23 @@ use super::access::Viewer;
 use super::changes::Scope;
 use super::{Output, Rewinder, When, not_found, present, present_after, store};
 use crate::cluster::Cluster;
+use crate::edits::graft::widening::Widening;
 use crate::edits::graft::{self, Commit, GraftError, Step, Stop, Summary, explain, publish, shown};
 use crate::tree::graft::{PlanError, PlannedEdit};
 use crate::tree::history::Origin;
 use crate::tree::{SessionId, Tree, Zxid};
 use crate::util::escape;
 use planning::Plan;
+use readers::Widenings;
 use report::{Left, Reason};
+use std::collections::VecDeque;
 use std::io;
 
 /// The most paths left alone that a report lists, and that an error names.
 const LEFT_LISTED_MAX: usize = 1000;
 const LEFT_NAMED_MAX: usize = 5;
+/// The most paths with new readers that a report lists.
+const WIDENINGS_LISTED_MAX: usize = 1000;
 
 pub(crate) struct Undo<'a> {
     pub cluster: &'a dyn Cluster,
@@ -39,6 +45,7 @@ pub(crate) struct Undo<'a> {
     pub dry_run: bool,
     /// Spares no path, and accepts a command of which the history holds only a part.
     pub force: bool,
+    pub allows_new_readers: bool,
     /// The zxid of a preview. If the path has changed since, the undo fails with `AlreadyExists`.
     pub seen: Option<Zxid>,
     pub emit: &'a dyn Fn(Output) -> io::Result<()>,
@@ -83,7 +90,7 @@ impl Undo<'_> {
     }
 
     fn commit(&self, search: &Search<'_>, plan: Plan, mut report: Report) -> io::Result<()> {
-        let Plan { to, edits, mut sparing } = plan;
+        let Plan { to, edits, mut sparing, widenings } = plan;
         let mut commit = Commit {
             cluster: self.cluster,
             session: search.session,
@@ -99,6 +106,8 @@ impl Undo<'_> {
         }
 
         sparing.apply(&mut commit.pending);
+        report.new_readers = self.check_readers(&commit.pending, widenings)?;
+
         let checks_owners = !self.force && !self.dry_run && self.viewer.caller.uid != 0;
         let planned = commit.pending.iter().filter(|_| checks_owners);
         let planned = Vec::from_iter(planned.map(|planned| planned.edit.clone()));
@@ -143,6 +152,21 @@ impl Undo<'_> {
         let outcome = check_complete(&report, to);
         (self.emit)(Output::Undone { to, summary: commit.done, report: report.into() })?;
         outcome
+    }
+
+    /// Returns the first paths to which `edits` give new readers, or fails if that is not allowed.
+    fn check_readers(
+        &self,
+        edits: &VecDeque<PlannedEdit>,
+        mut planned: Widenings,
+    ) -> io::Result<Vec<Widening>> {
+        let mut due = Vec::from_iter(edits.iter().filter_map(|it| planned.remove(&it.edit.path)));
+        if !self.allows_new_readers {
+            Widening::refuse(&due).map_err(io::Error::other)?;
+        }
+
+        due.truncate(WIDENINGS_LISTED_MAX);
+        Ok(due)
     }
 }
 

@@ -3,11 +3,12 @@
 use super::Search;
 use super::grouping::Group;
 use super::paths::{ChangedPaths, is_at_or_below};
+use super::readers::{OwnChanges, Widenings};
 use super::report::Reason;
 use super::search::{LastCommand, Move};
 use super::sparing::{Sparing, last_run};
 use crate::cluster::history::{When, not_found};
-use crate::edits::graft::{Extra, GraftError};
+use crate::edits::graft::{Extra, GraftError, ancestors};
 use crate::edits::history::access::Viewer;
 use crate::tree::graft::{Action, PlannedEdit, Planner};
 use crate::tree::history::{Operation, Past};
@@ -24,6 +25,7 @@ pub(super) struct Plan {
     pub to: Zxid,
     pub edits: VecDeque<PlannedEdit>,
     pub sparing: Sparing,
+    pub widenings: Widenings,
 }
 
 /// One of the viewer's paths, and the past to which it goes back.
@@ -73,6 +75,7 @@ impl Search<'_> {
 
         let mut rewinder = self.rewinder([path])?;
         rewinder.rewind(when)?;
+        self.check_reachable(&rewinder.past)?;
         if !self.exists(self.now, path) && !self.exists(&rewinder.past.tree, path) {
             return Err(not_found(format!("it exists neither now nor at {when}")));
         }
@@ -89,7 +92,24 @@ impl Search<'_> {
         }
 
         self.protect(&edits, &source.tree, &mut sparing);
-        Ok(Plan { to: source.tree.zxid(), edits: edits.into(), sparing })
+        let widenings = self.widenings(&edits, &source.past, None);
+        Ok(Plan { to: source.tree.zxid(), edits: edits.into(), sparing, widenings })
+    }
+
+    /// Fails unless the viewer may search the directories above the path, then and now. Any other
+    /// answer would tell whether the path exists.
+    fn check_reachable(&self, past: &Past) -> io::Result<()> {
+        let viewer = self.undo.viewer;
+        let may_search = |path: &[u8]| {
+            let find = |tree: &Tree| tree.attributes(tree.at_path(&viewer.tree_path(tree, path)?)?);
+            let present = find(self.now).filter(|it| it.is_directory());
+
+            present.is_none_or(|it| viewer.is_granted(Viewer::SEARCH, it))
+                && find(&past.tree)
+                    .is_none_or(|it| viewer.may(Viewer::SEARCH, it.ino, past, self.now))
+        };
+
+        if ancestors(self.undo.path).all(may_search) { Ok(()) } else { Err(unreadable()) }
     }
 
     /// Returns the last state of each job's records that `edits` bring back. An older state would
@@ -152,6 +172,8 @@ impl Search<'_> {
             .extend(late_starts.iter().map(|(path, it)| Part { path, source: &sources[&it.zxid] }));
 
         let mut edits = VecDeque::new();
+        let mut widenings = Widenings::new();
+        let own = OwnChanges::of(last);
         let planned = self.plan_parts(&parts, None).map_err(|it| as_told(it, &last.group))?;
         for (index, (part, mut planned)) in parts.iter().zip(planned).enumerate() {
             let has_subtree = index < ordinary || late_starts[part.path].includes_subtree;
@@ -163,11 +185,12 @@ impl Search<'_> {
                     || has_subtree && changed.first_change(path).is_some()
             });
             self.protect(&planned, &part.source.tree, &mut sparing);
+            widenings.extend(self.widenings(&planned, &part.source.past, Some(&own)));
             edits.extend(planned);
         }
 
         edits.extend(self.restore_times(&last.group, &edits, &source.tree));
-        Ok((Plan { to, edits, sparing }, changed))
+        Ok((Plan { to, edits, sparing, widenings }, changed))
     }
 
     /// Adds the old names of the files that the command has moved into the path.

@@ -3,6 +3,7 @@
 use super::grouping::Group;
 use crate::cluster::history::When;
 use crate::edits::graft::remarks::{WHY_JOB_RECORD, WHY_LOCKED};
+use crate::edits::graft::widening::Widening;
 use crate::edits::history::AuthorRow;
 use crate::tree::Zxid;
 use crate::util::escape;
@@ -21,6 +22,9 @@ pub(crate) struct Report {
     /// The first of the paths that were left alone.
     pub left: Vec<Left>,
     pub left_count: u64,
+    /// The first of the paths that get new readers.
+    #[serde(default)]
+    pub new_readers: Vec<Widening>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -278,7 +278,7 @@ impl Mount {
         }
         let Some(file) = ControlFile::with_ino(ino) else { return reply.error(Errno::EISDIR) };
         let mount = Arc::clone(self);
-        self.control_text(file, caller.uid, move |text| {
+        self.control_text(file, caller, move |text| {
             let Some(text) = text else { return reply.error(Errno::EMFILE) };
             mount.open_text(ino, flags, text, reply);
         });

@@ -194,7 +194,7 @@ def restores():
     sh(f"keepfs tree save {top.name}.tree --path $PWD/o/{top.name}")
     damage(top, ["remove", "chown", "write", "separate", "retype"])
     grow(top, KINDS)
-    sh(f"keepfs tree restore {top.name}.tree $PWD/o/{top.name} --delete")
+    sh(f"keepfs tree restore {top.name}.tree $PWD/o/{top.name} --delete --allow-new-readers")
     compare("tree restore", scan(top), saved, mtime=0)
 
 

@@ -120,6 +120,15 @@ await run({
     await shows(page.getByRole('listitem').first(), '+b=2');
   },
 
+  async 'a restore shows the modes before it gives a file new readers'() {
+    await change('umask 022; echo first > key; chmod 600 key; echo second > key');
+    const page = await login(a, 'admin', '/tree?path=/key&tab=history');
+    await press(page.getByRole('listitem').filter({ hasText: '+first' }), 'Restore');
+    await shows(page.getByRole('dialog'), 'mode 0600 to 0644');
+    await confirm(page, 'Restore and allow new readers');
+    assert.equal(await stored('/key'), 'first\n');
+  },
+
   async 'an administrator creates, renames and deletes a file, and undoes that'() {
     await change('mkdir notes; echo kept > notes/taken');
     const page = await login(a, 'admin', '/tree?path=/notes');

@@ -149,3 +149,24 @@ fn an_undo_does_only_what_its_preview_showed() {
     assert_eq!(plan["reverted"]["login"], changes[0]["login"]);
     assert_eq!(plan["previous"]["login"], changes[0]["login"]);
 }
+
+/// H9
+#[test]
+fn a_restore_that_gives_a_file_new_readers_must_be_allowed() {
+    let Some(cluster) = start(1) else { return };
+    let api = cluster.console(0, Role::Admin);
+    cluster.sh("umask 022; echo 1 > $a/f; chmod 600 $a/f; echo 2 > $a/f");
+    let changes = read(&api, "history", "/f", &[]);
+    let first = &changes["changes"][2]["zxid"];
+
+    let plan = api.post("tree/undo/preview", json!({"path": "/f", "to": first})).json();
+    assert_eq!(plan["new_readers"], json!([{"path": "/f", "change": "mode 0600 to 0644"}]));
+
+    let mut request = json!({"path": "/f", "to": first, "seen": plan["seen"]});
+    api.post("tree/undo", request.clone()).expect(409, "more users could read /f");
+    assert_eq!(cluster.sh("sync $a; echo $(stat -c %a $a/f; cat $a/f)"), "600 2");
+
+    request["allow_new_readers"] = true.into();
+    api.post("tree/undo", request).ok();
+    assert_eq!(cluster.sh("sync $a; echo $(stat -c %a $a/f; cat $a/f)"), "644 1");
+}

@@ -12,6 +12,11 @@ const COLUMNS = [
   { title: 'Path', class: 'break', cell: (step) => h('code', step.path) },
 ];
 
+const READER_COLUMNS = [
+  { title: 'Path', class: 'break', cell: (it) => h('code', it.path) },
+  { title: 'Change', cell: (it) => it.change },
+];
+
 function summary({ created, updated, removed }) {
   return `${count(created)} created, ${count(updated)} updated, ${count(removed)} removed`;
 }
@@ -36,11 +41,16 @@ export async function undo(path, to) {
   const plan = await post('tree/undo/preview', { path, to });
   const left = plan.left.length > 0 && `Left alone: ${plan.left.join('; ')}.`;
   if (plan.steps.length === 0) return toast(left || 'That would change nothing.', 'info');
+  const widens = plan.new_readers.length > 0;
+  const verb = to ? 'Restore' : 'Undo';
   await confirmAction({
     title: to ? `Restore ${path} to zxid ${to}?` : `Undo the last change of ${path}?`,
     body: [
       plan.reverted?.command && h('p.break', `This reverts ${author(plan.reverted)}.`),
       left && notice('warn', left),
+      widens && notice('warn', 'More users will be able to read these paths.'),
+      widens && h('div.tree-steps',
+        table({ label: 'New readers', columns: READER_COLUMNS, rows: plan.new_readers })),
       h('p', `Result: ${summary(plan)}.`,
         plan.truncated && ` Only the first ${count(plan.steps.length)} paths are listed.`),
       h('div.tree-steps', table({ label: 'Steps', columns: COLUMNS, rows: plan.steps })),
@@ -48,10 +58,11 @@ export async function undo(path, to) {
       ...remains(plan),
       h('p.muted', 'This is a new change. It is logged, and can be undone too.'),
     ],
-    confirmLabel: to ? 'Restore' : 'Undo',
-    danger: plan.removed > 0,
+    confirmLabel: widens ? `${verb} and allow new readers` : verb,
+    danger: widens || plan.removed > 0,
     async action() {
-      toast(`Restored: ${summary(await post('tree/undo', { path, to, seen: plan.seen }))}.`);
+      const request = { path, to, seen: plan.seen, allow_new_readers: widens };
+      toast(`Restored: ${summary(await post('tree/undo', request))}.`);
     },
   });
 }
