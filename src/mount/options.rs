@@ -342,6 +342,28 @@ mod tests {
     }
 
     #[test]
+    fn the_last_offline_option_counts_and_a_cache_changes_only_the_default() {
+        // The options, and whether they serve old contents without a cache and with one.
+        let cases = [
+            ("", false, true),
+            ("offline=wait", false, false),
+            ("offline=fail", false, false),
+            ("offline=serve", true, true),
+            ("offline=fail,offline=serve", true, true),
+            ("offline=serve,offline=wait", false, false),
+        ];
+
+        for (text, without_cache, with_cache) in cases {
+            let mut options: Options = text.parse().unwrap();
+            assert_eq!(options.serves_offline(), without_cache, "{text}");
+
+            options.serve_offline_by_default();
+            assert_eq!(options.serves_offline(), with_cache, "{text}");
+            assert_eq!(options.refuse_others(), Ok(()));
+        }
+    }
+
+    #[test]
     fn quotes_protect_commas() {
         let context = r#"context="system_u:object_r:tmp_t:s0:c1,c2""#;
         let options: Options = format!(r#"x-note="a,ro",{context},user=me"#).parse().unwrap();

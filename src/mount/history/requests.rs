@@ -162,11 +162,6 @@ impl Requests {
             matches!(&job, Job::History { request, .. } if request.action.is_read_only());
         core.handles.get(fh).filter(|it| it.is_writable() || only_reads).ok_or(Errno::EBADF)?;
 
-        let session = core.last_session().filter(|_| !only_reads);
-        if session.is_some_and(|session| core.has_lost_lock(caller.pid, session)) {
-            return Err(Errno::EIO);
-        }
-
         let user = self.admit(caller.uid).ok_or(Errno::EBUSY)?;
         let (sender, receiver) = crossbeam_channel::bounded(LINES_MAX);
         let lines = Lines { receiver, unread: VecDeque::new(), _user: Arc::clone(&user) };

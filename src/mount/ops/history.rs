@@ -234,6 +234,12 @@ impl Mount {
         ioctl: (u32, &[u8]),
         reply: ReplyIoctl,
     ) {
+        let may_change = self.core.handles.get(fh).is_some_and(|handle| handle.is_writable());
+        let session = self.core.last_session().filter(|_| may_change);
+        if session.is_some_and(|session| self.core.has_lost_lock(caller.pid, session)) {
+            return reply.error(Errno::EIO);
+        }
+
         match self.history_requests.start(&self.core, self.acting_user(caller), fh, ioctl) {
             Ok(()) => reply.ioctl(0, &[]),
             Err(errno) => reply.error(errno),

@@ -156,7 +156,7 @@ fn the_tour_of_the_readme_works_as_written() {
     let (_, tour) = include_str!("../../../README.md").split_once("cd /mnt/k\n").unwrap();
     let (tour, _) = tour.split_once("```").unwrap();
     let dir = tempfile::Builder::new().prefix("keepfs-test-").tempdir().unwrap();
-    let playground = Playground::start(&dir.path().join("k"));
+    let mut playground = Playground::start(&dir.path().join("k"));
 
     assert_eq!(playground.output().contains("This is a quick build."), cfg!(debug_assertions));
 
@@ -166,6 +166,11 @@ fn the_tour_of_the_readme_works_as_written() {
     assert!(output.starts_with("v1\n") && output.contains("0 removed\nbusy\n"), "{output}");
     assert!(output.contains("/lock/deploy"), "{output}");
     assert!(output.contains(&format!("\n{files}\nv2\n")), "{output}");
+
+    // No seal is left.
+    assert_eq!(playground.stop_with(libc::SIGINT), Some(0));
+    std::fs::write(dir.path().join("k/a/f"), "").unwrap();
+    std::fs::remove_dir_all(dir.path().join("k")).unwrap();
 }
 
 fn consecutive_ports() -> [u16; 3] {

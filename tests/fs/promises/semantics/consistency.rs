@@ -7,7 +7,6 @@ use crate::support::has_linux;
 use crate::support::mounted::Mounted;
 use keepfs::tree::Command;
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
