@@ -1,10 +1,11 @@
 //! The removals by which `install`, `tar` and a `mv` from another filesystem begin a replacement.
 //!
 //! In an atomic directory, the file is gone only for that process. Its new file takes the name when
-//! it is whole. If the process does anything else instead, the removal takes place first.
+//! it is whole. If the process does anything else instead, the removal takes place first. It is
+//! dropped if somebody has saved the file since, or has begun to: that would have made a new file.
 
 use crate::mount::{Caller, MountCore};
-use crate::tree::{Command, Ino, Name};
+use crate::tree::{Command, Ino, Name, Tree};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,8 +31,9 @@ pub(in crate::mount) struct DeferredUnlink {
     pub at: Instant,
     /// The file's version at that time.
     pub version: u64,
-    /// Whether an earlier daemon has deferred it. Other hosts may have saved the file since, and
-    /// that must not be undone.
+    /// Whether the file is known to have had a draft at that time.
+    pub had_draft: bool,
+    /// Whether an earlier daemon has deferred it.
     pub is_inherited: bool,
 }
 
@@ -56,18 +58,15 @@ impl DeferredUnlinks {
     /// Takes the removals, which this daemon then no longer carries out.
     pub fn save(&self) -> SavedUnlinks {
         let DeferredUnlinks { by_thread, reads } = self;
-        let save =
-            |DeferredUnlink { caller, parent, name, ino, version, at: _, is_inherited: _ }| {
-                SavedUnlink {
-                    version,
-                    uid: caller.uid,
-                    gid: caller.gid,
-                    thread: caller.pid,
-                    parent,
-                    name,
-                    ino,
-                }
-            };
+        let save = |unlink| {
+            #[rustfmt::skip]
+            let DeferredUnlink {
+                caller, parent, name, ino, version, at: _, had_draft: _, is_inherited: _,
+            } = unlink;
+
+            let Caller { uid, gid, pid: thread } = caller;
+            SavedUnlink { uid, gid, thread, parent, name, ino, version }
+        };
 
         let unlinks = std::mem::take(&mut *by_thread.lock()).into_values().map(save).collect();
         SavedUnlinks { unlinks, reads: reads.lock().clone() }
@@ -86,6 +85,7 @@ impl DeferredUnlinks {
                 ino,
                 at,
                 version,
+                had_draft: false,
                 is_inherited: true,
             });
         }
@@ -130,19 +130,36 @@ impl DeferredUnlinks {
     }
 }
 
+impl DeferredUnlink {
+    /// Returns whether the name still has the file and the version that were removed.
+    fn is_due(&self, tree: &Tree) -> bool {
+        let has_new_draft = !self.had_draft && tree.drafting_sessions(self.ino).next().is_some();
+
+        tree.lookup(self.parent, &self.name) == Ok(self.ino)
+            && tree.attributes(self.ino).is_some_and(|it| it.version == self.version)
+            && !has_new_draft
+    }
+}
+
 impl MountCore {
-    /// Carries out a deferred removal, unless the name has another file by now.
+    /// Carries out a deferred removal if it is still due, which only a current tree can tell.
     pub(in crate::mount) fn finish_unlink(
         self: &Arc<Self>,
-        DeferredUnlink { caller, parent, name, ino, version, is_inherited, .. }: DeferredUnlink,
+        unlink: DeferredUnlink,
         then: Box<dyn FnOnce() + Send>,
     ) {
-        let current = self.cluster.tree().attributes(ino).map(|it| it.version);
-        let is_saved_since = is_inherited && current != Some(version);
-        if is_saved_since || self.cluster.tree().lookup(parent, &name) != Ok(ino) {
-            return then();
-        }
+        // The remover may have exited, which must not end the wait.
+        self.read_barrier(self, Caller::KERNEL, move |core, barrier| {
+            let is_due = barrier.is_ok() && unlink.is_due(&core.cluster.tree());
+            if is_due { core.submit_unlink(unlink, then) } else { then() }
+        });
+    }
 
+    fn submit_unlink(
+        self: &Arc<Self>,
+        DeferredUnlink { caller, parent, name, .. }: DeferredUnlink,
+        then: Box<dyn FnOnce() + Send>,
+    ) {
         // The kernel may have listed the directory again since its request.
         let dir_lock = self.lock_directories([parent, parent]);
         self.invalidation.indeterminate.begin_unrequested();

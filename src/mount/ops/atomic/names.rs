@@ -121,6 +121,7 @@ impl Mount {
         let Some(file) = found.filter(|_| !is_numbered) else { return false };
         let is_atomic = file.is_file() && is_atomic_name(&tree, parent, name);
         let has_snapshot = tree.stream_latest(file.ino).is_some();
+        let had_draft = tree.drafting_sessions(file.ino).next().is_some();
         drop(tree);
 
         if !(is_atomic || has_snapshot && self.may_replace_stream(caller, &file)) {
@@ -143,6 +144,7 @@ impl Mount {
                 name: name.into(),
                 ino: file.ino,
                 version: file.version,
+                had_draft,
                 is_inherited: false,
                 at,
             })
