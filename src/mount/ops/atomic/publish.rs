@@ -81,7 +81,29 @@ impl Mount {
         if self.locks.is_unprotected(caller, draft.handle.ino, Some(&draft.handle), session) {
             self.core.lose(draft, Errno::EIO, "its writer has lost a lock");
         }
-        self.propose_draft(Arc::clone(draft), occasion, false);
+        self.begin_publication(Arc::clone(draft), occasion);
+    }
+
+    fn begin_publication(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion) {
+        // A second change may wait until the first is invalidated.
+        if matches!(occasion, Occasion::Naming | Occasion::Urgent) {
+            return self.propose_draft(draft, occasion, false);
+        }
+
+        self.save_beside_appends(&Arc::clone(&draft), move |mount, saved| match saved {
+            Ok(()) => mount.propose_draft(draft, occasion, false),
+            Err(failure) => mount.fail_publication(&draft, failure),
+        });
+    }
+
+    fn fail_publication(&self, draft: &Draft, failure: Failure) {
+        let why = match failure {
+            Failure::Refused(_) => explain(failure),
+            _ => "this host has lost the cluster before that confirmed it".into(),
+        };
+
+        self.core.lose(draft, errno::of_failure(failure), &why);
+        self.end_publication(draft);
     }
 
     /// Ends a closed draft whose contents its script has truncated. If only its hold keeps a new
@@ -130,7 +152,7 @@ impl Mount {
     }
 
     fn propose_draft(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion, is_repeated: bool) {
-        let progress = draft.progress.lock().clone();
+        let progress = self.with_appends(&draft);
         if progress.outcome.is_some() {
             return self.end_publication(&draft);
         }
@@ -157,14 +179,7 @@ impl Mount {
                 let next = if is_large { Mount::await_draft } else { Mount::repeat_draft };
                 mount.after_pause(move |mount| next(mount, draft, occasion));
             }
-            Err(failure) => {
-                let why = match failure {
-                    Failure::Refused(_) => explain(failure),
-                    _ => "this host has lost the cluster before that confirmed it".into(),
-                };
-                mount.core.lose(&draft, errno::of_failure(failure), &why);
-                mount.end_publication(&draft);
-            }
+            Err(failure) => mount.fail_publication(&draft, failure),
         };
         let caller = Caller { uid: progress.uid, ..Caller::KERNEL };
         self.core.submit_for(self, caller, writer, progress.session, command, on_answer);
