@@ -133,7 +133,7 @@ impl Drafts {
     /// Returns the newest draft that a thread finds under the file's name. It may have a successor.
     pub fn named_by(&self, thread: u32, ino: Ino) -> Option<Arc<Draft>> {
         self.of_file(ino).into_iter().rfind(|draft| {
-            draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.is_seen_by(it))
+            draft.failure().is_none() && process_of(thread).is_some_and(|it| draft.is_of_script(it))
         })
     }
 

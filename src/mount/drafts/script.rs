@@ -50,16 +50,6 @@ impl Draft {
         false
     }
 
-    /// Returns whether a process reads the draft when it uses the file's name. Until something is
-    /// written, the commands of `cat f | sort > f` and `{ sort f; } > f` read the old version.
-    pub(super) fn is_seen_by(&self, process: u32) -> bool {
-        let progress = self.progress.lock();
-        let has_begun = progress.is_written || progress.place.is_some();
-        drop(progress);
-
-        self.involves(process) || has_begun && self.is_of_script(process)
-    }
-
     /// Returns whether `later` truncates this draft, as it would the file on a local disk. Two
     /// threads that each save the file stay two writers, unless the first has made a private file.
     pub(super) fn is_truncated_by(&self, later: &Draft) -> bool {

@@ -72,7 +72,7 @@ done
 touch copied; wait $replacer
 
 printf 'b\na\n' >h/d/f
-dash -c 'sort h/d/f >h/d/f; :'; holds o/d/f $'a\nb'
+dash -c 'sort h/d/f >h/d/f; :'; holds o/d/f ''
 
 exec 4<h/d/f; echo new >h/d/f; equal "$(cat <&4)" new
 mkdir h/d/sub; exec 4>h/d/sub/f
