@@ -78,7 +78,7 @@ impl MountCore {
         self.cache.inodes.count_lookup(attributes.ino);
         let entry_ttl = entry_ttl.min(self.read_lease.ttl());
         let attr_ttl = self.attr_ttl(attributes.ino).min(entry_ttl);
-        let mut attr = self.view.attr(attributes);
+        let mut attr = self.attr(attributes);
         attr.ino = self.view.node(attributes.ino);
         reply.entry_with_ttls(&attr_ttl, &entry_ttl, &attr, GENERATION);
     }

@@ -94,6 +94,7 @@ mod setup;
 mod submit;
 mod tickets;
 mod uncached;
+mod uncommitted;
 mod view;
 
 use crate::backup_api::snapshots::SnapshotStore;

@@ -39,8 +39,10 @@ impl MountCore {
             {
                 keep | FopenFlags::FOPEN_DIRECT_IO
             }
-            // An older kernel would refuse to map it shared.
-            _ => keep,
+            // An older kernel would refuse to map it shared. Its mappings also use the pages that
+            // are cached already, so those must go unless they have clean copies.
+            _ if self.cache.mapped.is_mapped(ino) => keep,
+            _ => FopenFlags::empty(),
         }
     }
 

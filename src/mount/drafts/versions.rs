@@ -74,6 +74,11 @@ impl Versions {
         self.0.lock().readers.contains_key(&(ino, fh))
     }
 
+    /// Returns whether the reader's version is fixed.
+    pub fn has_version(&self, ino: Ino, fh: u64) -> bool {
+        self.0.lock().readers.get(&(ino, fh)).is_some_and(|it| it.pin.is_some())
+    }
+
     pub fn has_readers(&self, ino: Ino) -> bool {
         self.0.lock().readers.range(of_file(ino)).next().is_some()
     }
@@ -209,6 +214,7 @@ impl MountCore {
     ) -> Option<Attributes> {
         let ino = file.ino;
         let process = self.versions.has_readers(ino).then(|| process_of(thread))?;
+        let is_empty = self.reads_as_empty(ino);
         let tree = self.cluster.tree();
         let mut table = self.versions.0.lock();
 
@@ -223,6 +229,7 @@ impl MountCore {
         match reader.pin.as_ref().map(|pin| pin.stage) {
             Some(Stage::AtEnd) => reader.pin = None,
             Some(Stage::Complete) => {}
+            None if is_empty => {}
             _ => {
                 let content = table.pin(self, &tree, ino, fh).ok()?.content.as_ref()?;
                 return Some(Attributes { size: content.size(), stored: content.stored(), ..file });

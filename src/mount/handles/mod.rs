@@ -6,6 +6,7 @@
 //! * the locks held through its handles, so that writes are fenced once such a lock is lost;
 //! * whether the inode is an orphan: unlinked, but kept in the tree until this session releases it.
 
+pub(super) mod emptying;
 mod first_write;
 pub(super) mod grant;
 mod handle;
@@ -57,6 +58,7 @@ struct Table {
     holdings: Holdings,
     /// What waits for the removal of each handle.
     after_removal: HashMap<u64, Vec<Box<dyn FnOnce() + Send>>>,
+    waiting_opens: emptying::WaitingOpens,
 }
 
 #[derive(Default)]
@@ -65,6 +67,7 @@ struct OpenInode {
     /// The number of handles that are open for writing.
     writers: usize,
     truncation: Option<Truncation>,
+    emptying: emptying::Emptying,
     orphan: bool,
     /// The handles whose `open` may still send a SETATTR for `O_TRUNC`.
     fresh: Vec<FreshHandle>,
@@ -225,6 +228,7 @@ impl Handles {
             return None;
         }
         table.bind_truncators(ino, truncation.session, None);
+        table.open.get_mut(&ino)?.emptying.taken = Some(truncation.version);
         Some(truncation)
     }
 
@@ -233,6 +237,7 @@ impl Handles {
         let mut table = self.table.lock();
         if let Some(open) = table.open.get_mut(&ino) {
             open.truncation = Some(truncation);
+            open.emptying.taken = None;
             table.bind_truncators(ino, None, truncation.session);
             table.note_deferred(ino, truncation);
         }
@@ -267,12 +272,14 @@ impl Handles {
     /// Returns whether the kernel may cache the inode's attributes.
     ///
     /// It may not while a truncation is deferred, because the file is then empty only for the
-    /// processes that truncated it. Nor may it while a handle is fresh, because a GETATTR is what
-    /// distinguishes `truncate` from `O_TRUNC`.
+    /// processes that truncated it, or until that fails. Nor may it while a handle is fresh,
+    /// because a GETATTR is what distinguishes `truncate` from `O_TRUNC`.
     pub fn may_cache_attributes(&self, ino: Ino) -> bool {
         let table = self.table.lock();
         let Some(open) = table.open.get(&ino) else { return true };
-        open.truncation.is_none() && !open.fresh.iter().any(FreshHandle::is_fresh)
+        open.truncation.is_none()
+            && open.emptying.shown.is_none()
+            && !open.fresh.iter().any(FreshHandle::is_fresh)
     }
 
     pub(crate) fn is_open(&self, ino: Ino) -> bool {
@@ -379,7 +386,11 @@ impl Table {
 
     fn defer_truncation(&mut self, handle: &Handle, truncation: Truncation) {
         let Some(open) = self.open.get_mut(&handle.ino) else { return };
-        if open.truncation.replace(truncation).is_none() && open.writers > 1 {
+        let is_first = open.truncation.replace(truncation).is_none();
+        if is_first {
+            open.emptying = Default::default();
+        }
+        if is_first && open.writers > 1 {
             // Their truncations are already applied. Closing them must not apply this one.
             let earlier = self.handles.values().filter(|other| other.ino == handle.ino);
             earlier.for_each(|other| other.truncates.store(false, Ordering::Release));

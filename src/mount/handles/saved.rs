@@ -155,7 +155,8 @@ impl Table {
             used: _,
         } = handle;
         // The successor counts the handles again, and finds the orphans in the tree.
-        let OpenInode { truncation, fresh, locks, handles: _, writers: _, orphan: _ } =
+        // Its next reader waits for the first write again.
+        let OpenInode { truncation, fresh, locks, handles: _, writers: _, orphan: _, emptying: _ } =
             &self.open[ino];
 
         let kind = match kind {

@@ -8,19 +8,28 @@
 //! The kernel serializes reading, writing back and dropping any one page, so the copy matches what
 //! the kernel loaded. It also drops all pages of a file when the file is newly mapped for writing,
 //! so pages read before the file was opened read-write need no copy.
+//!
+//! One thing changes a page without a store: the kernel zeroes it beyond the size that it knows,
+//! when it writes the page back and when a reply changes that size. A page can have data there,
+//! which another host has appended. Such bytes are *in doubt*. If a write-back has lost the last of
+//! them, its zeros in their place are not stores.
 
+use super::size_replies::SizeReplies;
 use crate::tree::{Ino, Stored};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 /// The granularity of the copies. No kernel has smaller pages.
 const PAGE_BYTES: usize = 4096;
 /// The maximum number of copies across all files (64 MiB). A page without a copy is committed
 /// whole.
 const PAGES_MAX: usize = 16_384;
+/// The kernel zeroes to the end of its own page, which is at most this large.
+const KERNEL_PAGE_BYTES_MAX: u64 = 64 << 10;
 
 type Page = [u8; PAGE_BYTES];
 
@@ -42,6 +51,9 @@ struct PageCopies {
     /// Whether some page was not copied because of [`PAGES_MAX`].
     incomplete: bool,
     by_number: BTreeMap<u64, Box<Page>>,
+    /// By page number, the index from which the bytes of its copy are in doubt.
+    doubts: BTreeMap<u64, usize>,
+    sizes: SizeReplies,
     /// The total number of copies across all files.
     count: Arc<AtomicUsize>,
 }
@@ -73,7 +85,9 @@ impl MmapPages {
     pub(super) fn restore(&self, saved: Vec<SavedPages>) {
         for SavedPages { ino, descriptors, incomplete, by_number } in saved {
             self.pages.fetch_add(by_number.len(), Ordering::Relaxed);
-            let pages = PageCopies { incomplete, by_number, count: Arc::clone(&self.pages) };
+            let mut pages = self.no_pages();
+            pages.incomplete = incomplete;
+            pages.by_number = by_number;
             self.files
                 .lock()
                 .insert(ino, MappedFile { descriptors, pages: Arc::new(pages.into()) });
@@ -125,17 +139,49 @@ impl MmapPages {
         }
     }
 
+    /// Records that `thread` has read this range, whose pages an earlier reply may yet cut.
+    pub fn record_reader(&self, ino: Ino, thread: u32, read: std::ops::Range<u64>) {
+        let Some(pages) = self.pages_of(ino) else { return };
+        let mut pages = pages.lock();
+
+        // Each later page may end where one of the larger sizes does.
+        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now()) {
+            pages.doubt(size.max(read.start)..read.end);
+        }
+    }
+
+    /// Records the size in a reply with the file's attributes. `thread` is 0 if it is unknown.
+    pub fn record_size(&self, ino: Ino, size: u64, thread: u32) {
+        let Some(pages) = self.pages_of(ino) else { return };
+        let mut pages = pages.lock();
+
+        pages.sizes.record(size, thread, Instant::now());
+        pages.doubt_beyond(size);
+    }
+
+    /// Records that this host makes the file at least so long.
+    pub fn record_own_growth(&self, ino: Ino, size: u64) {
+        if let Some(pages) = self.pages_of(ino) {
+            pages.lock().sizes.record_own_growth(size);
+        }
+    }
+
     /// Returns the bytes of a write-back that differ from the copies, or `None` if none do.
     pub fn diff(&self, ino: Ino, offset: u64, data: &[u8]) -> Option<Stored> {
         let mut changed = vec![0; data.len().div_ceil(8)];
         let pages = self.pages_of(ino);
         let pages = pages.as_ref().map(|pages| pages.lock());
         for (at, within) in split_by_page(offset, data.len()) {
-            let position = offset + at.start as u64;
-            let page = pages.as_ref().and_then(|pages| pages.by_number.get(&page_number(position)));
-            let before = page.map(|page| &page[within]);
-            for (index, byte) in data[at.clone()].iter().enumerate() {
-                if before.is_none_or(|before| before[index] != *byte) {
+            let number = page_number(offset + at.start as u64);
+            let page = pages.as_ref().and_then(|pages| pages.by_number.get(&number));
+            let doubt = pages.as_ref().and_then(|pages| pages.doubts.get(&number));
+            let piece = &data[at.clone()];
+            let cut = doubt.filter(|_| page.is_some_and(|it| is_cut(&it[within.clone()], piece)));
+
+            for (index, byte) in piece.iter().enumerate() {
+                let in_page = within.start + index;
+                let may_be_zeroed = *byte == 0 && cut.is_some_and(|from| in_page >= *from);
+                if !may_be_zeroed && page.is_none_or(|page| page[in_page] != *byte) {
                     changed[(at.start + index) / 8] |= 1 << ((at.start + index) % 8);
                 }
             }
@@ -151,16 +197,28 @@ impl MmapPages {
         })
     }
 
-    /// Updates the copies after a write-back is committed.
-    pub fn record_write_back(&self, ino: Ino, offset: u64, data: &[u8]) {
-        let Some(pages) = self.pages_of(ino) else { return };
+    /// Updates the copies after a write-back is committed. Returns whether the kernel's pages may
+    /// have zeros in place of data, so that they should be read again.
+    pub fn record_write_back(&self, ino: Ino, offset: u64, data: &[u8]) -> bool {
+        let Some(pages) = self.pages_of(ino) else { return false };
         let mut pages = pages.lock();
+        let mut may_lack_data = false;
+
         for (at, within) in split_by_page(offset, data.len()) {
             let number = page_number(offset + at.start as u64);
+            let doubt = pages.doubts.remove(&number).unwrap_or(PAGE_BYTES);
             if let Some(page) = pages.by_number.get_mut(&number) {
+                may_lack_data |= page[doubt.min(within.end)..].iter().any(|byte| *byte != 0);
                 page[within].copy_from_slice(&data[at]);
             }
         }
+
+        // A write-back ends within a page only at the kernel's size.
+        let end = offset + data.len() as u64;
+        if !end.is_multiple_of(PAGE_BYTES as u64) {
+            pages.doubt_beyond(end);
+        }
+        may_lack_data
     }
 
     /// Zeroes the byte range `from..to` in the copies, as the kernel does in its pages on
@@ -181,12 +239,36 @@ impl MmapPages {
     }
 
     fn no_pages(&self) -> PageCopies {
-        let (by_number, count) = (BTreeMap::new(), Arc::clone(&self.pages));
-        PageCopies { incomplete: false, by_number, count }
+        PageCopies {
+            incomplete: false,
+            by_number: BTreeMap::new(),
+            doubts: BTreeMap::new(),
+            sizes: SizeReplies::default(),
+            count: Arc::clone(&self.pages),
+        }
     }
 }
 
 impl PageCopies {
+    /// Records that the kernel may zero the rest of the page in which a file of this size ends.
+    fn doubt_beyond(&mut self, size: u64) {
+        let end = size.checked_next_multiple_of(KERNEL_PAGE_BYTES_MAX).unwrap_or(u64::MAX);
+        self.doubt(size..end);
+    }
+
+    fn doubt(&mut self, bytes: std::ops::Range<u64>) {
+        if bytes.is_empty() {
+            return;
+        }
+
+        let numbers = page_number(bytes.start)..=page_number(bytes.end - 1);
+        for (number, _) in self.by_number.range(numbers) {
+            let from = bytes.start.saturating_sub(number * PAGE_BYTES as u64) as usize;
+            let doubt = self.doubts.entry(*number).or_insert(from);
+            *doubt = from.min(*doubt);
+        }
+    }
+
     fn insert(&mut self, offset: u64, data: &[u8]) {
         let number = page_number(offset);
         if !self.by_number.contains_key(&number) {
@@ -199,6 +281,7 @@ impl PageCopies {
         let page = self.by_number.entry(number).or_insert_with(|| Box::new([0; PAGE_BYTES]));
         page[..data.len()].copy_from_slice(data);
         page[data.len()..].fill(0);
+        self.doubts.remove(&number);
     }
 }
 
@@ -206,6 +289,11 @@ impl Drop for PageCopies {
     fn drop(&mut self) {
         self.count.fetch_sub(self.by_number.len(), Ordering::Relaxed);
     }
+}
+
+/// Returns whether a page has a zero where its copy has its last other byte.
+fn is_cut(copy: &[u8], page: &[u8]) -> bool {
+    copy.iter().rposition(|byte| *byte != 0).is_some_and(|last| page[last] == 0)
 }
 
 fn page_number(offset: u64) -> u64 {
@@ -271,6 +359,42 @@ mod tests {
         assert_eq!(runs(&mapped, 2 * PAGE - 1, &[0, 0]), [(2 * PAGE, vec![0])]);
         mapped.closed(FILE);
         assert_eq!(runs(&mapped, 0, &[1; 3]), [(0, vec![1; 3])]);
+    }
+
+    #[test]
+    fn a_zero_is_a_store_unless_the_kernel_may_have_cut_the_page_there() {
+        type Step = fn(&MmapPages);
+        let read: Step = |it| it.record_read(FILE, 0, PAGE_BYTES, b"headline");
+        let old_size: Step = |it| it.record_size(FILE, 4, 1);
+        let new_size: Step = |it| it.record_size(FILE, 8, 2);
+        let first_size: Step = |it| it.record_size(FILE, 2, 1);
+        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE);
+        let cut: Step = |it| assert!(it.record_write_back(FILE, 0, b"head"));
+        let whole: Step = |it| _ = it.record_write_back(FILE, 0, b"headline");
+
+        for (row, (steps, is_store)) in [
+            (vec![read], true),
+            (vec![read, cut], false),
+            (vec![read, cut, new_size], false),
+            (vec![read, cut, read], true),
+            (vec![read, cut, whole], true),
+            (vec![read, old_size], false),
+            (vec![old_size, read, reader, new_size], true),
+            (vec![first_size, old_size, new_size, read, reader], false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let mapped = MmapPages::default();
+            mapped.opened(FILE);
+            steps.into_iter().for_each(|step| step(&mapped));
+
+            let mut expected = vec![(0, vec![0])];
+            expected.extend(is_store.then(|| (4, vec![0; 4])));
+            assert_eq!(runs(&mapped, 0, b"\0ead\0\0\0\0"), expected, "row {row}");
+            assert_eq!(runs(&mapped, 0, b"headLine"), [(4, b"L".to_vec())], "row {row}");
+            assert_eq!(runs(&mapped, 0, b"head\0ine"), [(4, vec![0])], "row {row}");
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount, control};
 use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SET_ID, SessionId, SetAttributes};
-use fuser::{Errno, ReplyAttr, TimeOrNow};
+use fuser::{Errno, FileAttr, ReplyAttr, TimeOrNow};
 use std::sync::Arc;
 
 /// The arguments of SETATTR. `None` leaves an attribute unchanged.
@@ -76,14 +76,18 @@ impl Mount {
         // ESTALE rather than ENOENT, so that the kernel resolves the path again.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         if let Some(private) = self.private_attributes(caller, attributes, fh) {
-            return reply.attr(&TTL_NONE, &self.core.view.attr(&private));
+            if private.size == attributes.size {
+                self.core.cache.mapped.record_size(ino, private.size, caller.pid);
+            }
+            return reply.attr(&TTL_NONE, &self.core.attr_of_version(&private));
         }
 
-        let mut attr = self.core.view.attr(&attributes);
-        if self.core.handles.has_deferred_truncation(ino) && self.is_truncator(caller, ino, fh) {
-            attr.size = 0;
-            attr.blocks = 0;
-        }
+        let is_deferred =
+            self.core.handles.has_deferred_truncation(ino) && !self.core.reads_as_empty(ino);
+        let attr = match is_deferred && self.is_truncator(caller, ino, fh) {
+            true => FileAttr { size: 0, blocks: 0, ..self.core.view.attr(&attributes) },
+            false => self.core.attr_for(caller.pid, &attributes),
+        };
         reply.attr(&self.core.attr_ttl(ino), &attr);
     }
 
@@ -319,6 +323,7 @@ impl Mount {
         let truncates = self.core.handles.has_deferred_truncation(ino)
             && (resizes || sets_mtime || sets_id || reveals());
 
+        set.size.into_iter().for_each(|size| self.core.cache.mapped.record_own_growth(ino, size));
         let end = set.size.or(truncates.then_some(0));
         let command = Command::SetAttributes { ino, set: set.clone() };
         let on_result = move |mount: &Arc<Mount>, answer: Answer| match answer {
@@ -392,9 +397,7 @@ impl Mount {
         let _reply_lock = self.core.lock_replies();
         let attributes = self.core.cluster.tree().attributes(ino);
         match attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino)) {
-            Some(attributes) => {
-                reply.attr(&self.core.attr_ttl(ino), &self.core.view.attr(&attributes))
-            }
+            Some(attributes) => reply.attr(&self.core.attr_ttl(ino), &self.core.attr(&attributes)),
             None => reply.error(Errno::ESTALE),
         }
     }

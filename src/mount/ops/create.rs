@@ -303,7 +303,7 @@ impl Mount {
             self.truncate_at_open(caller, &handle, &attributes);
         }
         self.core.cache.inodes.count_lookup(ino);
-        let (attr, ttl) = (self.core.view.attr(&attributes), ttl.min(self.core.attr_ttl(ino)));
+        let (attr, ttl) = (self.core.attr(&attributes), ttl.min(self.core.attr_ttl(ino)));
         OpenReply::Create(reply).opened(FileHandle(handle.fh), fopen, &attr, ttl);
     }
 }

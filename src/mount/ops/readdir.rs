@@ -217,7 +217,7 @@ impl Mount {
         attributes: &Attributes,
         ttl: std::time::Duration,
     ) -> bool {
-        let attr = self.core.view.attr(attributes);
+        let attr = self.core.attr(attributes);
         reply.add(cookie, name, &ttl, &attr, GENERATION)
     }
 }

@@ -43,10 +43,20 @@ fn was_written(read: &Call<Read>, writes: &BTreeMap<u64, &Call<Write>>) -> bool 
         Content::Number(value) => writes.get(&value).is_some_and(|write| began_in_time(write)),
         // If the write after `O_TRUNC` fails, `close` empties the file (F3).
         Content::Empty if read.op.register == Register::Truncate => {
-            writes.values().any(|write| !write.is_ok() && began_in_time(write))
+            let has_emptied = |write| !Call::is_ok(write) || is_slow_beside(write, read);
+            writes.values().any(|write| has_emptied(*write) && began_in_time(write))
         }
         Content::Empty | Content::Garbage(_) => false,
     }
+}
+
+/// Returns whether a write has taken so long that its host may have shown the file empty (F4).
+fn is_slow_beside(write: &Call<Write>, read: &Call<Read>) -> bool {
+    const FIRST_WRITE_NANOS: u64 = 100_000_000;
+
+    write.host == read.host
+        && write.span.end >= read.span.start
+        && write.span.end.0 - write.span.start.0 >= FIRST_WRITE_NANOS
 }
 
 /// Returns a write that lies wholly between the one that `read` has seen and the read itself.
@@ -116,7 +126,7 @@ fn check_zones(register: Register, zones: Vec<Zone>, found: &mut Violations) {
 mod tests {
     use super::super::fixtures::{anomalies, failed, ok};
     use super::*;
-    use crate::faults::history::Record;
+    use crate::faults::history::{Host, Record};
     use Anomaly::*;
 
     const REGISTER: Register = Register::Truncate;
@@ -188,5 +198,10 @@ mod tests {
         assert_eq!(with(write(1, 2, 1), Content::decode(b"0001")), [UnwrittenValue]);
         assert_eq!(with(write(1, 2, 1), Content::Empty), [UnwrittenValue]);
         assert_eq!(with(failed(write(1, 2, 1)), Content::Empty), []);
+
+        let on_its_host = |write| Call { host: Host(1), ..write };
+        assert_eq!(with(on_its_host(write(1, 200, 1)), Content::Empty), []);
+        assert_eq!(with(on_its_host(write(1, 50, 1)), Content::Empty), [UnwrittenValue]);
+        assert_eq!(with(write(1, 200, 1), Content::Empty), [UnwrittenValue]);
     }
 }

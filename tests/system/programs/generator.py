@@ -29,7 +29,7 @@ class Generator:
     """Makes scripts without races.
 
     `unread` are the files that a surrounding redirection has truncated, and may not have written
-    yet. Reading one is `sort f > f`, which gets the old version on keepfs.
+    yet. In a plain directory, `stat` shows their old size, and `mv` moves their old contents.
 
     In the background, a job is killed only after something is written. keepfs cannot tell it from
     a command there, and would keep the old version.

@@ -78,6 +78,26 @@ fn a_file_that_is_truncated_twice_ends_as_on_a_local_disk() {
     }
 }
 
+/// F4, F18.
+#[test]
+fn a_command_does_not_read_its_own_old_output() {
+    if has_programs(&["dash"]) {
+        run("own_output", "");
+    }
+}
+
+/// F5, F12.
+#[test]
+fn a_draft_or_a_late_removal_erases_no_later_write() {
+    run("kept_writes", "");
+}
+
+/// F8, F10.
+#[test]
+fn a_mapping_hides_no_store_and_erases_no_append() {
+    run("mapped_files", "");
+}
+
 /// F19.
 #[test]
 fn each_version_is_served_under_its_own_mode() {

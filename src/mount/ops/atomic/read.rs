@@ -7,8 +7,8 @@ use fuser::Errno;
 use std::sync::atomic::Ordering;
 
 impl Mount {
-    /// Returns what a handle reads directly, if that is a draft or the version that it has begun.
-    /// `read` is the offset and length of a READ.
+    /// Returns what a handle reads directly, if that is a draft, the version that it has begun, or
+    /// a file that this host has truncated. `read` is the offset and length of a READ.
     pub(in crate::mount) fn private_content(
         &self,
         handle: &Handle,
@@ -17,6 +17,9 @@ impl Mount {
         let Handle { ino, fh, .. } = *handle;
         if let Some(draft) = self.core.drafts.read_through(handle) {
             return Some(draft.failure().map_or_else(|| Ok(draft.content()), Err));
+        }
+        if self.core.reads_as_empty(ino) && !self.core.versions.has_version(ino, fh) {
+            return Some(Ok(Content::empty()));
         }
 
         self.core.versions.has_reader(ino, fh).then(|| match read {

@@ -84,6 +84,7 @@ impl BackupControls {
         let (ino, session) = (handle.ino, self.core.cluster.session());
         // Discard the deferred truncation, or `close` would apply it.
         self.core.handles.take_truncation(ino, session);
+        self.core.handles.end_truncation(ino);
         let Some(saving) = &handle.strategy else { return done() };
         let mut progress = saving.progress.lock();
         progress.is_refused = true;

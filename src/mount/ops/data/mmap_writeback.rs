@@ -1,6 +1,7 @@
 //! Write-back of pages changed through shared mappings. The kernel sends them at any time, through
 //! any writable handle.
 
+use super::read::ReadArgs;
 use crate::cluster::Failure;
 use crate::mount::handles::Handle;
 use crate::mount::kernel::write_reply::WriteReply;
@@ -12,6 +13,20 @@ use fuser::Errno;
 use std::sync::Arc;
 
 impl Mount {
+    /// Records the reply to a READ into the page cache, before it is sent.
+    pub(super) fn record_pages(&self, ino: Ino, args: ReadArgs, data: &[u8]) {
+        let ReadArgs { offset, size, thread, .. } = args;
+        let mapped = &self.core.cache.mapped;
+        let was_mapped = mapped.is_mapped(ino);
+        mapped.record_read(ino, offset, size as usize, data);
+        mapped.record_reader(ino, thread, offset..offset + u64::from(size));
+
+        // The kernel has cached a number of blocks that shows the holes.
+        if !was_mapped && mapped.is_mapped(ino) {
+            self.core.invalidate_attributes(ino);
+        }
+    }
+
     /// Handles a WRITE from the page cache, committing only the bytes that differ from the clean
     /// copies.
     ///
@@ -43,12 +58,15 @@ impl Mount {
         let (length, data) = (data.len() as u32, data.to_vec());
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
             Ok(_) => {
-                mount.core.cache.mapped.record_write_back(ino, offset, &data);
+                let may_lack_data = mount.core.cache.mapped.record_write_back(ino, offset, &data);
                 let current = mount.core.cluster.tree().attributes(ino);
                 if let Some(current) = current.filter(|_| stores) {
                     mount.core.handles.stored_before_truncation(ino, current.version);
                 }
                 reply.written(length);
+                if may_lack_data {
+                    mount.flush_pages(kernel, ino, |_, _| ());
+                }
                 let is_ticket = mount.core.cluster.tree().ticket(ino).is_some();
                 if is_ticket {
                     let tickets = Arc::clone(&mount.tickets);

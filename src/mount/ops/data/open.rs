@@ -118,9 +118,14 @@ impl Mount {
             return self.open_after_truncation(caller, attributes, flags, reply);
         }
 
-        match writable {
-            true => self.open_for_writing(caller, attributes, flags, reply),
-            false => self.open_file(caller, &attributes, flags, reply),
+        let open = move |mount: &Arc<Mount>, is_alive: bool| match writable {
+            _ if !is_alive => reply.error(Errno::EINTR),
+            true => mount.open_for_writing(caller, attributes, flags, reply),
+            false => mount.open_file(caller, &attributes, flags, reply),
+        };
+        match !writes_only && self.must_await_write(&attributes) {
+            true => self.await_write(caller, &attributes, open),
+            false => open(self, true),
         }
     }
 

@@ -84,7 +84,7 @@ impl Mount {
     }
 
     /// Reads a file from the tree.
-    fn read_file(&self, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
+    fn read_file(self: &Arc<Self>, ino: Ino, fh: u64, args: ReadArgs, reply: ReplyData) {
         let ReadArgs { offset, size, into_cache, .. } = args;
 
         // The page cache is shared by all processes, so only direct reads see a deferred
@@ -97,6 +97,12 @@ impl Mount {
             // pages.
             self.core.cache.inodes.mark_pages_cached(ino);
         }
+        if into_cache && self.core.reads_as_empty(ino) {
+            // The kernel caches a page of zeros, which must not outlast a truncation that fails.
+            self.record_pages(ino, args, &[]);
+            reply.data(&[]);
+            return self.flush_pages(Caller::KERNEL, ino, |_, _| ());
+        }
 
         let tree = self.core.cluster.tree();
         let granted = self.core.check_grant(&tree, fh);
@@ -107,7 +113,7 @@ impl Mount {
         match data {
             Ok(data) => {
                 if into_cache {
-                    self.core.cache.mapped.record_read(ino, offset, size as usize, &data);
+                    self.record_pages(ino, args, &data);
                 }
                 reply.data(&data);
             }
@@ -161,12 +167,10 @@ impl Mount {
         let found = match self.core.view.spooled.get(ino).map(|spooled| spooled.size()) {
             Some(size) => Ok((offset < size).then_some(if hole { size } else { offset })),
             None => {
-                match self.core.handles.get(fh).and_then(|it| self.private_content(&it, None)) {
-                    Some(own) => own.map(|content| content.seek(offset, hole)),
-                    None => {
-                        self.core.cluster.tree().seek(ino, offset, hole).map_err(errno::of_refusal)
-                    }
-                }
+                let own = self.core.handles.get(fh).and_then(|it| self.private_content(&it, None));
+                let current =
+                    || self.core.cluster.tree().content(ino).cloned().ok_or(Errno::ESTALE);
+                own.unwrap_or_else(current).map(|it| self.core.seek(ino, &it, offset, hole))
             }
         };
         match found {

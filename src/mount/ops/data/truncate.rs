@@ -1,5 +1,6 @@
 //! Deferred `O_TRUNC`. The truncation is committed together with the first write, so `echo x > f`
-//! replaces the file in one log entry and no reader on any host sees it empty.
+//! replaces the file in one log entry and no reader sees it empty. If that write is slow to come,
+//! this host's readers do (`await_write.rs`).
 //!
 //! # Recognizing `O_TRUNC`
 //!
@@ -94,6 +95,7 @@ impl Mount {
         self.core.drop_draft(handle);
         if handle.truncates() {
             self.core.handles.take_truncation(handle.ino, self.core.cluster.session());
+            self.core.handles.end_truncation(handle.ino);
         }
     }
 
@@ -192,6 +194,7 @@ impl Mount {
 
     /// Notes that the truncation of a file is committed.
     pub(in crate::mount) fn note_emptied(&self, ino: Ino) {
+        self.core.handles.end_truncation(ino);
         self.spool.note_emptied(ino);
         self.core.note_saved(ino);
     }

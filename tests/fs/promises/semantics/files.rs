@@ -34,7 +34,7 @@ fn f1_a_write_is_committed_when_it_returns() {
 }
 
 /// **F2** `O_TRUNC` and the first write are atomic: during `echo x > f`, no reader on any host sees
-/// an empty file.
+/// an empty file. Only a reader on the writer's host may, once it has waited for that write (F4).
 #[test]
 fn f2_truncate_and_first_write_are_atomic() {
     let Some(hosts) = hosts("f2") else { return };
@@ -48,11 +48,17 @@ fn f2_truncate_and_first_write_are_atomic() {
             .into_iter()
             .map(|host| {
                 let (path, done) = (host.join("f"), &done);
+                let is_local = *host == hosts.a;
                 scope.spawn(move || {
                     let mut reads = 0;
+                    let mut last_whole = Instant::now();
                     while !done.load(Ordering::Relaxed) {
                         let text = fs::read_to_string(&path).unwrap();
-                        assert!(text == "old\n" || text == "new\n", "saw {text:?}");
+                        let has_waited = last_whole.elapsed() >= Duration::from_millis(100);
+                        if !(text.is_empty() && is_local && has_waited) {
+                            assert!(text == "old\n" || text == "new\n", "saw {text:?}");
+                            last_whole = Instant::now();
+                        }
                         reads += 1;
                     }
                     reads
@@ -129,8 +135,8 @@ fn f3_truncating_by_path_is_not_deferred() {
     });
 }
 
-/// **F4** Until the first write, a file opened with `O_TRUNC` is empty to its opener and unchanged
-/// for other processes. Other writes and truncations from this host are ordered after the
+/// **F4** Until the first write, a file opened with `O_TRUNC` is empty on its host and unchanged on
+/// the others. Other writes and truncations from this host are ordered after the
 /// truncation.
 #[test]
 fn f4_a_truncation_waits_for_the_first_write() {
@@ -146,7 +152,8 @@ fn f4_a_truncation_waits_for_the_first_write() {
     truncating.read_to_end(&mut content).unwrap();
     assert_eq!(content, b"");
     together(&hosts, |_, host| {
-        assert_eq!(fs::read(host.join("f")).unwrap(), b"0123456789");
+        let expected = if *host == hosts.a { "" } else { "0123456789" };
+        assert_eq!(fs::read_to_string(host.join("f")).unwrap(), expected);
     });
     let other = OpenOptions::new().write(true).open(&path).unwrap();
     other.write_at(b"later", 0).unwrap();
