@@ -12,6 +12,7 @@ const FORBIDDEN: &[&str] =
 const DETACHING: &[&str] = &[
     // Calls into a filesystem that may be dead.
     "src/admin/find_mount.rs",
+    "src/cli/access/offline.rs",
     "src/mount/keeper/process.rs",
     "src/mount/setup/hand_over.rs",
     "src/mount/setup/mountpoint.rs",

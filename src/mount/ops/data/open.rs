@@ -118,9 +118,14 @@ impl Mount {
             return self.open_after_truncation(caller, attributes, flags, reply);
         }
 
-        match writable {
-            true => self.open_for_writing(caller, attributes, flags, reply),
-            false => self.open_file(caller, &attributes, flags, reply),
+        let open = move |mount: &Arc<Mount>, is_alive: bool| match writable {
+            _ if !is_alive => reply.error(Errno::EINTR),
+            true => mount.open_for_writing(caller, attributes, flags, reply),
+            false => mount.open_file(caller, &attributes, flags, reply),
+        };
+        match !writes_only && self.must_await_write(&attributes) {
+            true => self.await_write(caller, &attributes, open),
+            false => open(self, true),
         }
     }
 
@@ -246,14 +251,7 @@ impl Mount {
             self.core.deferred_unlinks.note_read(caller.pid, ino);
         }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
-        // Not recorded in the handle, whose reads must check its grant.
-        if self.core.reads_uncached(ino) {
-            fopen |= FopenFlags::FOPEN_DIRECT_IO;
-        }
-        // `sendfile` would get old pages. Those of an open file may be locked by a waiting read.
-        if self.core.read_lease.holds_back_contents() && !self.core.handles.is_open(ino) {
-            fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);
-        }
+        self.avoid_old_pages(ino, &mut fopen);
 
         let Some(handle) = self.core.insert_handle(handle) else {
             return reply.error(Errno::ESTALE);
@@ -274,6 +272,19 @@ impl Mount {
         let attr = self.core.view.attr(&attributes);
         OpenReply::Open(reply).opened(FileHandle(handle.fh), fopen, &attr, Default::default());
         Point::OpenAnswered.reach();
+    }
+
+    /// Changes the flags of an open on a host that is slow or offline.
+    fn avoid_old_pages(&self, ino: Ino, fopen: &mut FopenFlags) {
+        // Not recorded in the handle, whose reads must check its grant.
+        if self.core.reads_uncached(ino) {
+            *fopen |= FopenFlags::FOPEN_DIRECT_IO;
+        }
+
+        // `sendfile` would get old pages. Those of an open file may be locked by a waiting read.
+        if self.core.read_lease.holds_back_contents() && !self.core.handles.is_open(ino) {
+            fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);
+        }
     }
 
     fn open_control(self: &Arc<Self>, caller: Caller, ino: Ino, flags: i32, reply: ReplyOpen) {
