@@ -269,9 +269,10 @@ impl Observer {
             return Ok(readiness == Readiness::Current);
         }
         let (view, connect_error) = (shared.seen.lock().clone(), shared.connect_error());
-        // A replica of this release would have raised the level by now.
-        if let Some(low_level) = view.low_level {
-            return Err(Error::Other(low_level.to_string()));
+        // A replica of this release raises the level within a few election timeouts.
+        if let Some((level, since)) = view.low_level {
+            let stays = Duration::from_nanos(clock::now().saturating_sub(since)) >= limit;
+            return if stays { Err(Error::Other(level.to_string())) } else { Ok(false) };
         }
 
         let disconnected_for = Duration::from_nanos(clock::now().saturating_sub(view.since));

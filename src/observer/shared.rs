@@ -107,8 +107,8 @@ pub struct ClusterView {
     pub waiting: usize,
     /// The number of times the observer has started following a replica.
     pub moves: u64,
-    /// Set while the cluster has a quorum, but too low a level for this release.
-    pub low_level: Option<LowLevel>,
+    /// Set while a quorum confirms a level that is too low, with the monotonic time since then.
+    pub low_level: Option<(LowLevel, u64)>,
 }
 
 /// A feature level below [`BASE_LEVEL`]. An observer takes such a cluster for unavailable.

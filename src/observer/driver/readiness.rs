@@ -131,6 +131,8 @@ impl Driver {
         let leader_since = if leader_changed { now } else { view.leader_since };
         let waiting = self.client.waiting();
         let has_lost_quorum = view.status.quorum && !status.quorum;
+        let low_since = view.low_level.map_or(now, |(_, since)| since);
+        let low_level = low_level.filter(|_| has_quorum).map(|level| (level, low_since));
         *view = ClusterView { status, replica, since, leader_since, waiting, moves, low_level };
         drop(view);
         if has_lost_quorum {

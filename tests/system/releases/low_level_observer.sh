@@ -3,7 +3,7 @@
 
 $OLD token --role observer --at $a >token
 echo old >$a/target
-export KEEPFS_OP_TIMEOUT=2s
+export KEEPFS_OP_TIMEOUT=3s
 
 refused() {
     local code=0
