@@ -23,17 +23,18 @@ for old in none '' 'a long line of the old log'; do
     done
 done
 
-# No line is lost of a host that appends while the draft is published.
-for round in {1..5}; do
-    rm -f h/d/log ended
-    serve h/d/log
-    { n=0; until [ -e ended ]; do echo $((++n)); done; echo $n >count; } >>o/d/log & appender=$!
-    soon grep -qx 3 h/d/log
-    end_service
-    touch ended
-    wait $appender
-    equal "$(xargs <o/d/log)" "started $(seq "$(<count)" | xargs)"
-done
+# A longer overwrite is no append.
+echo old >h/d/log
+serve h/d/log
+echo another-long-version 1<>o/d/log
+end_service
+holds o/d/log started
+
+# The appends count toward the size limit of each write.
+serve h/d/log 'head -c 600000 /dev/zero || touch refused' 2>/dev/null
+head -c 500000 /dev/zero >>o/d/log
+end_service || :
+test -e refused
 
 # Of two saves, the later close still wins whole.
 serve h/d/log
@@ -69,4 +70,4 @@ echo drafted >&3
 end_removal
 exec 3>&-
 holds h/d/f drafted
-never grep 'not saved' h.log
+never grep 'd/f was not saved' h.log

@@ -38,7 +38,10 @@ impl Mount {
         progress.session = truncation.session;
 
         self.core.handles.note_draft(file.ino, truncation);
-        self.core.drafts.insert_truncating(Draft::new(Arc::clone(handle), progress));
+
+        let mut draft = Draft::new(Arc::clone(handle), progress);
+        draft.truncated = self.core.cluster.tree().content(file.ino).cloned();
+        self.core.drafts.insert_truncating(draft);
         true
     }
 
@@ -77,6 +80,7 @@ impl Mount {
             self.core.lose(&draft, Errno::EIO, "its writer has lost a lock");
         }
 
+        let appended = self.appended_bytes(&draft);
         let waiters = draft.waiters.lock();
         let mut progress = draft.progress.lock();
         if waiters.is_some() || progress.outcome.is_some() {
@@ -86,7 +90,9 @@ impl Mount {
             });
         }
 
-        let need = progress.need(ino, &edit);
+        let mut need = progress.need(ino, &edit);
+        need.size = need.size.saturating_add(appended);
+
         let may_edit = is_granted || progress.session == session && draft.allows(&need);
         if may_edit {
             progress.apply(&edit);

@@ -81,29 +81,7 @@ impl Mount {
         if self.locks.is_unprotected(caller, draft.handle.ino, Some(&draft.handle), session) {
             self.core.lose(draft, Errno::EIO, "its writer has lost a lock");
         }
-        self.begin_publication(Arc::clone(draft), occasion);
-    }
-
-    fn begin_publication(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion) {
-        // A second change may wait until the first is invalidated.
-        if matches!(occasion, Occasion::Naming | Occasion::Urgent) {
-            return self.propose_draft(draft, occasion, false);
-        }
-
-        self.save_beside_appends(&Arc::clone(&draft), move |mount, saved| match saved {
-            Ok(()) => mount.propose_draft(draft, occasion, false),
-            Err(failure) => mount.fail_publication(&draft, failure),
-        });
-    }
-
-    fn fail_publication(&self, draft: &Draft, failure: Failure) {
-        let why = match failure {
-            Failure::Refused(_) => explain(failure),
-            _ => "this host has lost the cluster before that confirmed it".into(),
-        };
-
-        self.core.lose(draft, errno::of_failure(failure), &why);
-        self.end_publication(draft);
+        self.propose_draft(Arc::clone(draft), occasion, false);
     }
 
     /// Ends a closed draft whose contents its script has truncated. If only its hold keeps a new
@@ -179,7 +157,14 @@ impl Mount {
                 let next = if is_large { Mount::await_draft } else { Mount::repeat_draft };
                 mount.after_pause(move |mount| next(mount, draft, occasion));
             }
-            Err(failure) => mount.fail_publication(&draft, failure),
+            Err(failure) => {
+                let why = match failure {
+                    Failure::Refused(_) => explain(failure),
+                    _ => "this host has lost the cluster before that confirmed it".into(),
+                };
+                mount.core.lose(&draft, errno::of_failure(failure), &why);
+                mount.end_publication(&draft);
+            }
         };
         let caller = Caller { uid: progress.uid, ..Caller::KERNEL };
         self.core.submit_for(self, caller, writer, progress.session, command, on_answer);
