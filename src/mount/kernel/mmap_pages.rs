@@ -140,12 +140,19 @@ impl MmapPages {
     }
 
     /// Records that `thread` has read this range, whose pages an earlier reply may yet cut.
-    pub fn record_reader(&self, ino: Ino, thread: u32, read: std::ops::Range<u64>) {
+    /// `is_busy` tells whether another thread may still be in the kernel.
+    pub fn record_reader(
+        &self,
+        ino: Ino,
+        thread: u32,
+        read: std::ops::Range<u64>,
+        is_busy: fn(u32) -> bool,
+    ) {
         let Some(pages) = self.pages_of(ino) else { return };
         let mut pages = pages.lock();
 
         // Each later page may end where one of the larger sizes does.
-        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now()) {
+        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now(), is_busy) {
             pages.doubt(size.max(read.start)..read.end);
         }
     }
@@ -368,7 +375,7 @@ mod tests {
         let old_size: Step = |it| it.record_size(FILE, 4, 1);
         let new_size: Step = |it| it.record_size(FILE, 8, 2);
         let first_size: Step = |it| it.record_size(FILE, 2, 1);
-        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE);
+        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE, |_| true);
         let cut: Step = |it| assert!(it.record_write_back(FILE, 0, b"head"));
         let whole: Step = |it| _ = it.record_write_back(FILE, 0, b"headline");
 

@@ -44,7 +44,7 @@ for turn in range(10):
 
 # A program can still store zeros over what another host has appended.
 file, page = mapped_log("queue")
-sh("echo job >>o/queue")
+sh("for byte in j o b '\\n'; do printf $byte >>o/queue; /bin/test -s h/queue; done")
 assert page[:6] == b"header"
 with mmap.mmap(file, os.fstat(file).st_size) as queue:
     queue[7:] = bytes(4)
