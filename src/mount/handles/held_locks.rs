@@ -3,7 +3,9 @@
 
 use super::{Closing, Handle, Handles, NEVER, Table, Truncation};
 use crate::mount::holdings::{FileLock, Holdings, OpenFile, Place, Record, RecordId, WaitingCall};
+use crate::procfs::pidfd::identity;
 use crate::procfs::processes;
+use crate::tree::locks::Span;
 use crate::tree::{Ino, SessionId};
 use bincode::{Decode, Encode};
 use parking_lot::{MappedMutexGuard, MutexGuard};
@@ -19,26 +21,40 @@ pub(super) struct HeldLock {
     processes: [u32; 2],
 }
 
+/// What is known of a held lock beyond [`HeldLock`]. It is not handed over.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LockDetails {
+    /// The locker's pid and [`identity`], if it is not the opener. Such a locker, as `flock 9`,
+    /// usually exits at once, and its pid is then free.
+    locker: Option<(u32, u64)>,
+    /// The smallest range that contains all that was locked.
+    extent: Option<Span>,
+}
+
+impl LockDetails {
+    fn is_reused(&self, process: u32) -> bool {
+        self.locker.is_some_and(|(pid, known)| pid == process && identity(pid) != Some(known))
+    }
+}
+
 impl Table {
     /// Replaces the lock that is held through `fh`, a handle of `ino`, and returns the former one.
     pub(super) fn set_lock(
         &mut self,
         ino: Ino,
         fh: u64,
-        lock: Option<HeldLock>,
-    ) -> Option<HeldLock> {
+        lock: Option<(HeldLock, LockDetails)>,
+    ) -> Option<(HeldLock, LockDetails)> {
         let locks = &mut self.open.get_mut(&ino)?.locks;
 
         let former = locks.extract_if(.., |it| it.fh == fh).next();
-        if let Some(former) = &former {
-            self.locked.remove(&(former.session, fh));
-        }
+        let details = former.as_ref().and_then(|it| self.locked.remove(&(it.session, fh)));
 
-        if let Some(lock) = lock {
-            self.locked.insert((lock.session, fh));
+        if let Some((lock, details)) = lock {
+            self.locked.insert((lock.session, fh), details);
             locks.push(lock);
         }
-        former
+        former.zip(details)
     }
 
     /// See [`Handles::lost_lock_holders`].
@@ -48,7 +64,11 @@ impl Table {
             open.locks.iter().partition(|guard| Some(guard.session) == current);
 
         let protected = |process: &u32| kept.iter().any(|guard| guard.processes.contains(process));
-        lost.iter().flat_map(|guard| guard.processes).filter(|it| !protected(it)).collect()
+        let holders_of = |lock: &HeldLock| {
+            let details = self.locked[&(lock.session, lock.fh)];
+            lock.processes.into_iter().filter(move |process| !details.is_reused(*process))
+        };
+        lost.into_iter().flat_map(holders_of).filter(|it| !protected(it)).collect()
     }
 
     pub(super) fn has_open_file_records(&self, ino: Ino) -> bool {
@@ -153,7 +173,28 @@ impl Handles {
         handle.lock_session.store(session.0, Ordering::Release);
 
         let lock = HeldLock { fh, session, processes: [process, handle.opener] };
-        table.set_lock(handle.ino, fh, Some(lock));
+        let former = table.set_lock(handle.ino, fh, None).filter(|(it, _)| it.session == session);
+        let extent = former.and_then(|(_, details)| details.extent);
+        let locker = Some(process).filter(|_| process != handle.opener);
+        let locker = locker.and_then(|pid| Some((pid, identity(pid)?)));
+        table.set_lock(handle.ino, fh, Some((lock, LockDetails { locker, extent })));
+    }
+
+    /// Records that the lock which `session` has just granted through `fh` is on this range.
+    pub(crate) fn record_range(&self, fh: u64, session: SessionId, span: Span) {
+        if let Some(details) = self.table.lock().locked.get_mut(&(session, fh)) {
+            let known = details.extent.unwrap_or(span);
+            let extent = Span { start: known.start.min(span.start), end: known.end.max(span.end) };
+            details.extent = Some(extent);
+        }
+    }
+
+    /// Returns whether `span` is known to contain all that was locked through `handle`.
+    pub(crate) fn contains_all_locked(&self, handle: &Handle, span: Span) -> bool {
+        let session = SessionId(handle.lock_session.load(Ordering::Acquire));
+        let extent = self.table.lock().locked.get(&(session, handle.fh)).and_then(|it| it.extent);
+
+        extent.is_some_and(|it| span.start <= it.start && it.end <= span.end)
     }
 
     /// Records that an operator has broken the lock held through `fh`. The lock is assigned to a
@@ -165,7 +206,8 @@ impl Handles {
         handle.lock_session.store(NEVER.0, Ordering::Release);
 
         let broken = table.set_lock(handle.ino, fh, None);
-        table.set_lock(handle.ino, fh, broken.map(|lock| HeldLock { session: NEVER, ..lock }));
+        let broken = broken.map(|(lock, details)| (HeldLock { session: NEVER, ..lock }, details));
+        table.set_lock(handle.ino, fh, broken);
     }
 
     /// Records that no lock is held through `fh`.
@@ -189,7 +231,7 @@ impl Handles {
         let earlier = table.locked.range(..(current, 0));
         let later = table.locked.range((current, u64::MAX)..);
 
-        let handles = earlier.chain(later).filter_map(|(_, fh)| table.handles.get(fh));
+        let handles = earlier.chain(later).filter_map(|((_, fh), _)| table.handles.get(fh));
         let open = handles.filter(|handle| !handle.has_reached(Closing::Released));
         let files = BTreeSet::from_iter(open.map(|handle| handle.ino));
         files.into_iter().flat_map(|ino| table.lost_lock_holders(ino, Some(current))).collect()

@@ -25,7 +25,7 @@ use foldhash::{HashMap, HashSet};
 use held_locks::HeldLock;
 use notes::Note;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -49,7 +49,7 @@ struct Table {
     /// be opened.
     released: HashSet<Ino>,
     /// The handles that hold a lock, by the session of that lock.
-    locked: BTreeSet<(SessionId, u64)>,
+    locked: BTreeMap<(SessionId, u64), held_locks::LockDetails>,
     /// Recent barriers by thread, newest first. See [`Handles::note_barrier`].
     barriers: VecDeque<(u32, Instant)>,
     /// The readers and the notes, while a persistent mount is served.

@@ -254,7 +254,7 @@ impl Table {
             first_write: details.first_write.map_or_else(OnceLock::new, OnceLock::from),
         });
 
-        self.set_lock(saved.ino, saved.fh, saved.lock);
+        self.set_lock(saved.ino, saved.fh, saved.lock.map(|lock| (lock, Default::default())));
 
         let open = self.open.entry(saved.ino).or_default();
         open.truncation = saved.truncation;

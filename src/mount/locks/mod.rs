@@ -313,9 +313,7 @@ impl Locks {
         let is_whole = range.is_whole();
         let held_in = self.holders.lock().session(key);
         let Some(session) = held_in else {
-            if is_whole {
-                self.clear_lost_lock(range.fh);
-            }
+            self.clear_lost_lock(range);
             return reply.ok();
         };
 
@@ -337,13 +335,17 @@ impl Locks {
         self.core.pending.releases.give_back(session, key, range.unlock(), Box::new(on_result));
     }
 
-    /// Lets the holder of a lost lock make changes again, because it has unlocked.
-    fn clear_lost_lock(&self, fh: u64) {
+    /// Lets the holder of a lost lock make changes again, if `unlocked` is all that it had.
+    fn clear_lost_lock(&self, unlocked: &Range) {
+        let handles = &self.core.handles;
         let session = self.core.cluster.session();
-        let is_lost = self.core.handles.get(fh).is_some_and(|handle| handle.is_lost(session));
+        let Some(handle) = handles.get(unlocked.fh).filter(|it| it.is_lost(session)) else {
+            return;
+        };
 
-        if is_lost && self.holders.lock().through(fh).is_empty() {
-            self.core.handles.clear_lock(fh);
+        let is_all = unlocked.is_whole() || handles.contains_all_locked(&handle, unlocked.span());
+        if is_all && self.holders.lock().through(handle.fh).is_empty() {
+            handles.clear_lock(handle.fh);
         }
     }
 

@@ -158,6 +158,7 @@ impl Locks {
                 locker: process,
                 is_whole: range.is_whole(),
             });
+            this.core.handles.record_range(range.fh, session, range.span());
             this.core.find_replaced_locks();
             reply.ok();
         });

@@ -1,11 +1,12 @@
 # A process that runs on with a broken lock changes nothing, and nobody else is hindered.
 mkdir -m 777 o/d o/d/empty o/d/atomic checkout
 keepfs role o/d/atomic --atomic >/dev/null
-for file in o/d/{state,other,atomic/f} checkout/f; do echo old >$file; chmod 666 $file; done
+for file in o/d/{state,other,mapped,atomic/f} checkout/f; do echo old >$file; chmod 666 $file; done
+echo 'import mmap; page = mmap.mmap(0, 0); page[0] = 88; page.flush()' >store.py
 mkfifo -m 666 asked answered
 as_user='setpriv --reuid 1000 --regid 1000 --clear-groups'
 
-$as_user bash -c 'exec 8>>h/d/other 9<h/d/state
+$as_user bash -c 'exec 7<>h/d/mapped 8>>h/d/other 9<h/d/state
     while read -r command <asked; do eval "$command" >/dev/null 2>&1; echo $? >answered; done' &
 holder() { echo "$*" >asked; [ "$(<answered)" = 0 ]; }
 lose() { holder flock 9; keepfs unlock --break o/d/state >/dev/null; sync h/d; }
@@ -18,7 +19,7 @@ for change in 'mv h/d/state.new h/d/state' 'echo x >>h/d/other' 'echo x >&8' 'rm
     'touch h/d/new' 'mkdir h/d/new' 'rmdir h/d/empty' 'ln -s x h/d/new' 'chmod 600 h/d/state.new' \
     'truncate -s 0 h/d/other' 'echo x >h/d/other' 'echo x >h/d/atomic/f' \
     'sh -c "sh -c \"echo x >h/d/new\""' 'echo x | keepfs file put h/d/other' \
-    'keepfs file publish checkout h/d/new'; do
+    'keepfs file publish checkout h/d/new' ': <>h/d/other' '/usr/bin/python3 store.py <&7'; do
     never holder "$change"
 done
 equal "$(everything)" "$before"
@@ -28,12 +29,22 @@ $as_user touch h/d/of-another-process
 : each way to give the lock up or to get it back ends that
 holder flock -u 9
 holder touch h/d/unlocked
+holder '/usr/bin/python3 store.py <&7'
+holds o/d/mapped Xld
 lose
 holder flock 9
 holder touch h/d/locked
 lose
 holder 'exec 9<&-'
 soon holder touch h/d/closed
+
+: the pid of a locker that has exited can be used again
+holder 'exec 9<h/d/state; flock 9 & echo $! >h/d/pid; wait $!'
+keepfs unlock --break o/d/state >/dev/null
+locker=$(<h/d/pid)
+reuse() { echo $((locker - 1)) >/proc/sys/kernel/ns_last_pid; sh -c "[ \$\$ = $locker ] && : >h/d/reused"; }
+soon reuse
+holder 'exec 9<&-'
 
 : a range that was unlocked is not lost with its session
 restart --lost-lock ignore
@@ -47,6 +58,8 @@ python3 -c "if True:
     open('ready.%d' % bool(child), 'w')
     while not os.path.exists('resumed'): os.system('sleep 0.1')
     os.system('touch h/d/' + ('of-the-unlocked' if child else 'of-the-holder'))
+    fcntl.lockf(file, fcntl.LOCK_UN, 1, 5)
+    os.system('touch h/d/after.%d' % bool(child))
     child and os.wait()" 2>/dev/null & locker=$!
 soon test -e ready.0 -a -e ready.1
 session=$(jq .session h/.keepfs/status.json)
@@ -58,3 +71,4 @@ touch resumed
 wait $locker
 test -e o/d/of-the-unlocked
 never test -e o/d/of-the-holder
+test -e o/d/after.0

@@ -28,6 +28,16 @@ impl Mount {
         }
     }
 
+    /// Returns whether all who can have mapped the file for writing have lost a lock.
+    fn is_of_former_holders(&self, ino: Ino) -> bool {
+        let handles = &self.core.handles;
+        let has_losses = |session: &_| !handles.all_lost_lock_holders(*session).is_empty();
+        let Some(session) = self.core.last_session().filter(has_losses) else { return false };
+
+        let mut mappers = handles.all().into_iter().filter(|it| it.ino == ino && it.may_map());
+        mappers.all(|handle| self.core.has_lost_lock(handle.opener, session))
+    }
+
     /// Handles a WRITE from the page cache, committing only the bytes that differ from the clean
     /// copies.
     ///
@@ -43,7 +53,7 @@ impl Mount {
     ) {
         // The process that changed the pages is unknown.
         let (ino, session, kernel) = (handle.ino, self.core.cluster.session(), Caller::KERNEL);
-        if self.locks.is_unprotected(kernel, ino, None, session) {
+        if self.locks.is_unprotected(kernel, ino, None, session) || self.is_of_former_holders(ino) {
             return self.fail_write_back(ino, Errno::EIO, reply);
         }
         let command = match self.core.cache.mapped.diff(ino, offset, data) {

@@ -68,6 +68,9 @@ impl Mount {
         if let Some(errno) = refusal {
             return reply.error(errno);
         }
+        if writable && !writes_only && self.would_map_unprotected(caller, ino, session) {
+            return reply.error(Errno::EIO);
+        }
         if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, !writes_only, writable) {
             return reply.error(Errno::EACCES);
         }
@@ -91,6 +94,13 @@ impl Mount {
         // ESTALE makes the kernel resolve the path again and find the current file.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         self.open_by_kind(caller, attributes, flags, reply);
+    }
+
+    /// Returns whether the holder of a lost lock could store to a mapping of another file. Nothing
+    /// tells whose stores a page has. The locked file can be opened, to be locked again.
+    fn would_map_unprotected(&self, caller: Caller, ino: Ino, session: Option<SessionId>) -> bool {
+        session.is_some_and(|it| self.core.has_lost_lock(caller.pid, it))
+            && self.core.handles.lost_lock_holders(ino, session).is_empty()
     }
 
     /// Opens an existing file that is no ticket, once the checks of `open` have passed.
