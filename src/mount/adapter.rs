@@ -290,7 +290,8 @@ impl Filesystem for Adapter {
 
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, subject: Subject::Path };
+        let subject = self.0.subject_of_open(ino, flags.0);
+        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, subject };
         let open = move |mount: &Arc<Mount>, admitted| match admitted {
             Ok(()) => mount.open_in_turn(caller, ino, flags.0, reply),
             Err(errno) => reply.error(errno),

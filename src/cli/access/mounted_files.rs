@@ -22,16 +22,14 @@ impl FileAccess for Mounts {
     /// A file of the tree fits in one chunk. A backup stream can take several.
     fn print(&self, path: &Path) -> Result<(), Error> {
         let path = &resolve_in_mount(path)?;
-        let file = File::open(path).map_err(Error::file("read", path))?;
+        let opened = path.clone();
+        let file = read_step(path, move || File::open(opened).map(Arc::new))?;
         let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_BYTES_MAX);
-        let file = Arc::new(file);
 
         loop {
             let mut rest = Arc::clone(&file).take(FILE_BYTES_MAX + 1);
             let mut chunk = Vec::with_capacity(size as usize + 1);
-            let read = move || rest.read_to_end(&mut chunk).map(|_| chunk);
-            let chunk = if is_backup(path) { read() } else { offline::unless_offline(path, read) };
-            let chunk = chunk.map_err(Error::file("read", path))?;
+            let chunk = read_step(path, move || rest.read_to_end(&mut chunk).map(|_| chunk))?;
 
             if chunk.len() as u64 <= FILE_BYTES_MAX {
                 return crate::cli::print(&chunk);
@@ -62,8 +60,9 @@ impl FileAccess for Mounts {
     /// Reading a job in a queue would claim it.
     fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let path = resolve_in_mount(path).ok().filter(|it| !it.with_file_name(CLAIMED).exists())?;
-        let file = input::open_regular(&path).ok()?;
-        offline::unless_offline(&path, move || input::read(file, FILE_BYTES_MAX)).ok()
+        let opened = path.clone();
+        let read = move || input::read(input::open_regular(&opened)?, FILE_BYTES_MAX);
+        offline::unless_offline(&path, read).ok()
     }
 
     fn put(&self, path: &Path, content: &[u8], new: bool) -> Result<(), Error> {
@@ -115,6 +114,15 @@ impl FileAccess for Mounts {
             false => fs::remove_file(path),
         }
     }
+}
+
+/// Runs a step of reading `path`, and fails if it waits for an offline host.
+fn read_step<T: Send + 'static>(
+    path: &Path,
+    step: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Error> {
+    let result = if is_backup(path) { step() } else { offline::unless_offline(path, step) };
+    result.map_err(Error::file("read", path))
 }
 
 /// Returns whether `path` is a node's stream or lies in its snapshots. Those are read offline too.

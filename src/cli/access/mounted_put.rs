@@ -148,10 +148,10 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<bool> {
 }
 
 fn is_binary(path: &Path) -> bool {
-    let Ok(mut file) = File::open(path) else { return false };
+    let opened = path.to_owned();
     let mut start = [0; ELF_MAGIC.len()];
 
-    let read = move || file.read_exact(&mut start).map(|()| start);
+    let read = move || File::open(opened)?.read_exact(&mut start).map(|()| start);
     super::offline::unless_offline(path, read).is_ok_and(|start| start == ELF_MAGIC)
 }
 

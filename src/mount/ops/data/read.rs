@@ -24,6 +24,13 @@ pub struct ReadArgs {
 }
 
 impl Mount {
+    /// Returns what an open hands out. The reader of a mapped file gets the kernel's pages.
+    pub(in crate::mount) fn subject_of_open(&self, ino: Ino, flags: i32) -> Subject {
+        let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
+        let gets_pages = is_reader && self.core.cache.mapped.is_mapped(ino);
+        if gets_pages { Subject::Contents } else { Subject::Path }
+    }
+
     /// Returns what a read through `fh` hands out. Backups stay readable in an outage.
     pub(in crate::mount) fn subject_of_read(&self, fh: u64, into_cache: bool) -> Subject {
         let is_of_tree = |handle: Arc<Handle>| {
