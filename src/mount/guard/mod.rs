@@ -141,7 +141,8 @@ fn spawn(to: &Assignment, holdings: &HoldingsFile, registry: &JobRegistry) -> io
         .env(UNLOGGED_VARIABLE, &to.unlogged)
         .stdin(holdings.file.try_clone()?)
         .stdout(holdings.watch_header()?)
-        .stderr(Stdio::null())
+        // A minimal container has no `/dev/null`.
+        .stderr(Stdio::piped())
         .spawn()?;
 
     // A daemon that cannot resume the session waits for the guard, as for a job.
