@@ -66,7 +66,7 @@ impl Testbed {
                 host.has_persistent_mount().then_some(("KEEPFS_PERSISTENT_MOUNT", "true")),
                 // An offline mount is otherwise allowed to be stale.
                 has_leases.then_some(("KEEPFS_MOUNT_OPTIONS", "offline=fail")),
-                (has_leases && host.stops_holders()).then_some(("KEEPFS_LOST_LOCK", "stop")),
+                (!host.stops_holders()).then_some(("KEEPFS_LOST_LOCK", "ignore")),
             ];
             cluster.replicas[host.0].settings =
                 Vec::from_iter(settings.into_iter().flatten()).leak();

@@ -154,3 +154,16 @@ impl Drop for Mapping {
         unsafe { libc::munmap(self.start, self.length) };
     }
 }
+
+/// Gives the daemons that this test starts `lost_lock = "ignore"`. Call it first in a test of what
+/// a former holder can still do.
+pub fn let_former_holders_run() {
+    // SAFETY: each test has a process of its own, which has started no other thread yet.
+    unsafe { std::env::set_var("KEEPFS_LOST_LOCK", "ignore") };
+}
+
+/// Reads a file into the kernel's cache, which `read` bypasses.
+pub fn load_pages(path: &Path) {
+    let sink = File::create("/dev/null").unwrap();
+    rustix::fs::sendfile(sink, File::open(path).unwrap(), None, 1 << 20).unwrap();
+}

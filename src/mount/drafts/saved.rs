@@ -44,6 +44,8 @@ impl Draft {
             waiters: _, closes: _,
             // The next write asks again.
             allowance: _,
+            // Without it, any growth of the file counts as an append.
+            truncated: _,
         } = self;
 
         Details {

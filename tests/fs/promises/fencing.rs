@@ -80,6 +80,7 @@ fn writes_of_a_paused_host_do_not_overwrite_those_of_the_next_holder() {
     if !can_mount() {
         return;
     }
+    system::let_former_holders_run();
     let cluster = HOST.cluster(3);
     let leader = cluster.leader(0);
     let (paused, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -87,6 +88,12 @@ fn writes_of_a_paused_host_do_not_overwrite_those_of_the_next_holder() {
         (0..FILES).map(|number| cluster.path(index, &format!("f{number}"))).collect()
     };
     let before = session(&cluster, paused);
+
+    let go = cluster.dir.path().join("go");
+    let marker = cluster.path(paused, "marker");
+    let script =
+        format!("until [ -e {} ]; do sleep 0.1; done; touch {}", go.display(), marker.display());
+    cluster.sh(&format!("setsid -f sh -c '{script}' >/dev/null 2>&1"));
 
     let locked: Vec<File> = paths(paused).iter().map(|path| open(path)).collect();
     locked.iter().for_each(|file| file.lock().unwrap());
@@ -122,7 +129,9 @@ fn writes_of_a_paused_host_do_not_overwrite_those_of_the_next_holder() {
     assert!(errors.iter().all(|errno| expected.contains(errno)), "{errors:?}");
     wait_for_another_session(&cluster, paused, &before);
     // This change is ordered after any that the host still had in flight.
-    File::create(cluster.path(paused, "marker")).unwrap();
+    // It is made by a process that does not descend from this one, which has lost its locks.
+    std::fs::write(&go, "").unwrap();
+    eventually("the marker is made", SOON, || cluster.path(other, "marker").exists());
     holders[0].sync_all().unwrap();
     for path in paths(other) {
         let content = std::fs::read(&path).unwrap();
@@ -161,12 +170,16 @@ fn assert_fenced_until_close(cluster: &Cluster, paused: usize, files: Receiver<(
         result.code == Some(1) && result.err.contains("Input/output error"),
         "a child process must be fenced too: {result:?}"
     );
-    drop(locked);
-    eventually("writes succeed after the close", SOON, || reopened.write_at(b"x", 0).is_ok());
-    let (_, locked) = sorted_files.remove(0);
-    assert_eq!(errno(locked.write_at(b"x", 0)), libc::EIO);
-    rustix::fs::flock(&locked, rustix::fs::FlockOperation::LockExclusive).unwrap();
-    assert_eq!(errno(locked.write_at(b"x", 0)), 0, "writes must succeed after locking again");
+
+    // Each lost lock counts, so only one is left.
+    let (_, last) = sorted_files.remove(0);
+    drop((locked, sorted_files));
+    assert_eq!(errno(last.write_at(b"x", 0)), libc::EIO);
+    assert_eq!(errno(reopened.write_at(b"x", 0)), libc::EIO);
+
+    rustix::fs::flock(&last, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    eventually("writes succeed after the closes", SOON, || reopened.write_at(b"x", 0).is_ok());
+    assert_eq!(errno(last.write_at(b"x", 0)), 0, "writes must succeed after locking again");
 }
 
 /// `keepfs lock` is paused between flock(2) and the start of its command, while the daemon's

@@ -232,6 +232,7 @@ fn a_lost_lock_fails_the_writes_it_protected() {
     if !can_mount() || !has_programs(&["flock", "awk"]) {
         return;
     }
+    crate::support::system::let_former_holders_run();
     let cluster = HOST.cluster(3);
     let leader = cluster.leader(0);
     let (cut, other) = ((leader + 1) % 3, leader);

@@ -155,7 +155,8 @@ fn an_ordinary_users_daemon_falls_back_from_bootstrap_to_join() {
     key::write_key(&replica.data);
     fs::write(replica.log(), "").unwrap();
     let data = quoted(&replica.data);
-    shell::sh(&format!("chmod 755 {data}/..; chown -R 65534 {data} {}", quoted(&replica.mount)));
+    let mount = quoted(&replica.mount);
+    shell::sh(&format!("chmod 755 {data}/..; chattr -i {mount}; chown -R 65534 {data} {mount}"));
     replica.program = as_ordinary_user(cluster.dir.path(), Path::new(KEEPFS));
     cluster.run(&[0]);
 

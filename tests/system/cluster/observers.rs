@@ -196,8 +196,7 @@ fn the_mount_helper_starts_an_observer() {
     fs::write(cluster.path(0, "app/f"), "v1\n").unwrap();
 
     let findings = sh(&format!(
-        "$mount $token $m -o relaxed,nofail,name=web8,state=$state,lost-lock=stop
-         grep -qsx lock-guard /proc/[0-9]*/comm
+        "$mount $token $m -o relaxed,nofail,name=web8,state=$state
          {KEEPFS} doctor --at $m || :; umount $m"
     ));
     assert!(findings.contains("ok       lost locks"), "{findings}");

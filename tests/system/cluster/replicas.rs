@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Commands that need no quorum. They expect the file `f` and the directory `d`.
-const READS: [&str; 5] = ["cat $a/f", "ls -l $a", "df $a", "stat $a/d", "cat $a/.keepfs/status"];
+const READS: [&str; 5] =
+    ["test -s $a/f", "ls -l $a", "df $a", "stat $a/d", "cat $a/.keepfs/status"];
 
 fn assert_reads_succeed(cluster: &Cluster) {
     for read in READS {
@@ -113,7 +114,7 @@ fn a_killed_replica_is_reported_and_the_others_keep_serving() {
 }
 
 #[test]
-fn without_a_quorum_reads_succeed_and_writes_fail_with_erofs() {
+fn without_a_quorum_lookups_succeed_and_writes_fail_with_erofs() {
     if !can_mount() {
         return;
     }

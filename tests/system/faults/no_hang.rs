@@ -56,7 +56,7 @@ const BLOCKING: [&str; 3] = [
 ];
 
 const READS: &str =
-    "ls -lR $m/read; cat $m/read/f; stat $m $m/read; df $m; test ! -e $m/read/absent
+    "ls -lR $m/read; test -s $m/read/f; stat $m $m/read; df $m; test ! -e $m/read/absent
     find $m/read; cat $m/.keepfs/status $m/.keepfs/locks; (cd $m/read && pwd -P)";
 /// Commands of an unrelated user of the host. They inspect only this cluster's processes and
 /// mounts, because other tests pause theirs.

@@ -28,9 +28,10 @@ fn a_partitioned_leader_is_replaced_and_rejoins() {
     let ran = cluster.try_sh(&format!("echo lost > ${}/f", name(cut)), op_timeout() * 4);
     assert_eq!(ran.code, Some(1), "the minority must not write: {ran:?}");
     assert!(ran.err.contains("Read-only file system"), "{ran:?}");
-    let ran = cluster.try_sh(&format!("cat ${0}/f; df ${0}", name(cut)), Duration::from_secs(5));
-    assert_eq!(ran.code, Some(0), "the minority must serve reads: {ran:?}");
-    assert!(ran.out.starts_with("before"), "{ran:?}");
+    let ran = cluster.try_sh(&format!("ls ${0}/f; df ${0}", name(cut)), Duration::from_secs(5));
+    assert_eq!(ran.code, Some(0), "the minority must serve names: {ran:?}");
+    let ran = cluster.try_sh(&format!("timeout 1 cat ${}/f", name(cut)), Duration::from_secs(5));
+    assert_eq!((ran.code, &*ran.out), (Some(124), ""), "the minority must hold back contents");
 
     network.heal(cut);
     eventually("the old leader catches up", Duration::from_secs(30), || {

@@ -2,6 +2,7 @@
 
 use crate::support::cluster::{Cluster, Replica, Settings};
 use crate::support::needs::needs;
+use crate::support::system::load_pages;
 use crate::support::threads::{StoppedThread, thread_id};
 use crate::support::zookeeper::{Client, Mode, start_cluster_as};
 use crate::support::{KEEPFS, can_mount, eventually};
@@ -141,7 +142,8 @@ fn an_observer_that_shows_no_changes_holds_no_queue() {
     }
     let mut cluster = Cluster::start(1);
     cluster.add_observer(None, Vec::new());
-    cluster.sh("touch $a/held; echo 1 > $a/f; cat $b/f");
+    cluster.sh("touch $a/held; echo 1 > $a/f");
+    load_pages(&cluster.path(1, "f"));
     let held = File::open(cluster.path(0, "held")).unwrap();
     held.lock().unwrap();
     let _waiter = cluster.background("flock $b/held true");

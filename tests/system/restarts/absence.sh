@@ -1,4 +1,7 @@
 # Without a daemon, calls fail after `op_timeout`, and the session ends after its jobs.
+# This script holds locks itself.
+export KEEPFS_LOST_LOCK=ignore
+restart
 echo v1 >h/conf && cat h/conf >/dev/null
 exec 3<h/conf
 { echo "touch began; $until_go"; printf '# %.0s........\n' {1..30000}; echo touch ended; } >script
@@ -23,10 +26,12 @@ wait $next || fail "the lock passed on while the job ran"
 never wait $job
 
 echo v2 >o/conf
-start
+launch h --persistent-mount
+soon flock -n h/conf true
 equal "$(cat <&3) $(flock h/job cat h/conf)" "v2 v2"
-echo line >&4
 fails_with 'Input/output error' eval 'echo line >&5'
+flock -u 5
+echo line >&4
 equal "$(cat o/log o/locked)" line
 echo $$ >o/lock/q/other
 never flock -n 6

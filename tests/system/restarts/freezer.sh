@@ -1,6 +1,6 @@
 # A pause is undone or completed whatever becomes of the guard, and no ordinary end of the daemon
 # lets a holder run beside the next one.
-start_guarded() { start --lost-lock stop; soon pgrep -x lock-guard; }
+start_guarded() { start; soon guard; }
 stop
 start_guarded
 mkdir "$cgroup/app"
@@ -20,7 +20,7 @@ is_tidy() { [ -z "$(find "$cgroup" -name '*-paused-*')" ]; }
 hold first
 end_others
 soon is_paused $job
-pkill -9 -x lock-guard
+kill -9 $(guard)
 soon grep 'guard was lost' h.log
 soon grep -x 'frozen 1' "$cgroup"/app/*/cgroup.events
 start_others
@@ -31,7 +31,7 @@ soon not grep 'is stopped' h/.keepfs/status
 : all three processes die during a pause, and the next mount kills the holder
 kill -STOP "${pid[h]}"
 soon is_paused $job
-kill -9 $(pgrep -x lock-guard) $(keeper)
+kill -9 $(guard) $(keeper)
 crash
 start_guarded
 soon is_gone $job
@@ -40,7 +40,7 @@ soon is_tidy
 : a kill by name spares the guard
 hold second
 follow second
-pkill -TERM -x lock-guard
+kill -TERM $(guard)
 kill -9 $({ pidof -d $'\n' keepfs; pgrep keepfs; pgrep -f keepfs; } | grep -vxE "1|$next|${pid[o]}") || :
 wait "${pid[h]}" || :
 start_guarded

@@ -1,5 +1,4 @@
-# With `lost_lock = "stop"`, no holder runs beside the next one, and nobody else is signaled.
-export KEEPFS_LOST_LOCK=stop
+# No holder runs beside the next one, and nobody else is signaled.
 restart
 mkdir h/lock/q h/lock/other h/lock/tty
 
@@ -69,9 +68,9 @@ wait $next || fail "the lock of a dead mount passed on while the job ran"
 was_killed crashed
 
 hold stopped
-pkill -9 -x lock-guard
+kill -9 $(guard)
 soon grep 'guard was lost' h.log
 keepfs stop h
 wait $next || fail "the lock of a stopped daemon passed on while the job ran"
 was_killed stopped
-soon not pgrep -x lock-guard
+soon not guard

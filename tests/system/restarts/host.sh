@@ -52,6 +52,7 @@ fails_with() {
 # Succeeds if the lock at path $1 has $2 holders and waiters.
 queued() { [ "$(grep -cE "(^|\s)$1(/|\s)" o/.keepfs/locks)" = "$2" ]; }
 until_go="until [ -e $work/go ]; do sleep 0.1; done"
+guard() { pgrep -f "^lock-guard lock-guard [0-9:]+ ${pid[h]} "; }
 keeper() { pgrep -f "mount-keeper $work/h.data"; }
 # Succeeds if the holdings have $2 records of variant $1 of `Record`: 2 is a ticket, 4 a wait.
 recorded() {

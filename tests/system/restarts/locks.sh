@@ -2,8 +2,11 @@
 mkdir h/web h/lock/{db,pid,shared} h/backup/node/n
 keepfs role h/web ephemeral --bind process >/dev/null
 touch h/{held,queue,granted,broken,killed}
-exec 3>>h/held 4>>h/broken
-flock 3; flock 4
+(exec 4>>h/broken; flock 4; : >is-locked; eval "$until_go"; echo unprotected >&4) 2>broken.err &
+broken=$!
+soon test -e is-locked
+exec 3>>h/held
+flock 3
 fencing_token() { python3 -c 'import os; print(os.getxattr("o/held", "user.keepfs.token"))'; }
 token_before=$(fencing_token)
 
@@ -50,7 +53,6 @@ restart
 
 equal "$(fencing_token)" "$token_before"
 echo protected >&3
-fails_with 'Input/output error' eval 'echo unprotected >&4'
 soon queued /killed 0
 soon queued /lock/pid 0
 soon queued /lock/shared 1
@@ -58,6 +60,8 @@ soon test ! -e o/web/ends
 test -e o/web/stays
 
 touch go
+never wait $broken
+grep -q 'Input/output error' broken.err
 for process in "${waiting[@]}"; do wait $process; done
 equal "$(cat flock.order ticket.order | xargs)" "1 2 3 1 2 3"
 exec 3>&-

@@ -1,4 +1,7 @@
 # What ends a persistent mount, and what does not.
+# This script holds locks itself.
+export KEEPFS_LOST_LOCK=ignore
+restart
 is_mounted() { grep -q " $work/${1-h} " /proc/mounts; }
 mkdir h/app extra && echo v1 >h/app/conf
 exec 3<h/app/conf
