@@ -6,6 +6,7 @@ use crate::support::cluster::{Cluster, LONG_TIMEOUTS, Settings, op_timeout, quot
 use crate::support::events::wait_until_blocked;
 use crate::support::guest::ObserverProcess;
 use crate::support::network::Network;
+use crate::support::system::let_former_holders_run;
 use crate::support::{can_make_namespaces, can_mount, eventually, has_programs, shell};
 use std::fs::File;
 use std::io::Write;
@@ -41,15 +42,16 @@ const CHANGES: [&str; 27] = [
     "sync $d/f",
     "setfattr -n user.a -v $i $d/f",
     "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX|fcntl.LOCK_NB)' <> $d/f",
-    "python3 -Sc 'import mmap;m=mmap.mmap(0,1);m[0]^=1;m.flush()' <> $d/f",
     "flock -n $d/f true",
     "set -C; echo $$ > $lock/t; rm $lock/t",
     BLOCKING[0],
     BLOCKING[1],
     BLOCKING[2],
+    BLOCKING[3],
 ];
-/// The requests that wait through an outage (L14).
-const BLOCKING: [&str; 3] = [
+/// The requests that wait through an outage: for a lock (L14), or for the page to store to (C7).
+const BLOCKING: [&str; 4] = [
+    "python3 -Sc 'import mmap;m=mmap.mmap(0,1);m[0]^=1;m.flush()' <> $d/f",
     "python3 -Sc 'import fcntl;fcntl.lockf(0,fcntl.LOCK_EX)' <> $d/f",
     "flock $d/f true",
     "echo $$ > $lock/t; rm $lock/t",
@@ -141,10 +143,11 @@ fn assert_sync_does_not_block(directory: File) {
 const NO_QUORUM: [&str; 3] = ["Read-only file system", "timed out", "Input/output error"];
 
 #[test]
-fn after_quorum_loss_reads_succeed_and_writes_fail_in_time() {
+fn after_quorum_loss_lookups_succeed_and_writes_fail_in_time() {
     if !can_mount() || !has_programs(&["flock", "fallocate", "ps"]) {
         return;
     }
+    let_former_holders_run();
     let mut cluster = Cluster::start(3);
     let workload = Workload::start(&cluster, &cluster.replicas[0].mount);
     cluster.replicas[1].kill();
@@ -165,10 +168,11 @@ fn after_quorum_loss_reads_succeed_and_writes_fail_in_time() {
 
 /// The replica is paused rather than killed, so the observer's connection stays open.
 #[test]
-fn on_a_stranded_observer_reads_succeed_and_writes_fail_in_time() {
+fn on_a_stranded_observer_lookups_succeed_and_writes_fail_in_time() {
     if !can_mount() || !has_programs(&["flock", "fallocate", "ps"]) {
         return;
     }
+    let_former_holders_run();
     let cluster = Cluster::start(1);
     let observer = ObserverProcess::start(&cluster, "g", &[]);
     let workload = Workload::start(&cluster, &observer.mount);
@@ -230,6 +234,7 @@ fn during_a_partition_every_write_fails_in_time() {
     if !can_mount() || !can_make_namespaces() || !has_programs(&["flock", "fallocate", "ps"]) {
         return;
     }
+    let_former_holders_run();
     let network = Network::new(3);
     let cluster = Cluster::at(network.addresses());
     // Isolate the leader. That is the worst case, because it acts as leader for a while longer.

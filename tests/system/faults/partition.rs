@@ -3,6 +3,7 @@
 use crate::support::cluster::{Cluster, op_timeout};
 use crate::support::network::Network;
 use crate::support::stepping::with_points;
+use crate::support::system::let_former_holders_run;
 use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
 use serde_json::Value;
 use std::fs;
@@ -69,6 +70,7 @@ fn a_partitioned_holders_lease_expires_before_its_lock_passes_on() {
     if !can_mount() || !can_make_namespaces() {
         return;
     }
+    let_former_holders_run();
     let network = Network::new(3);
     let cluster = Cluster::at(network.addresses());
     cluster.sh("touch $a/lck");
@@ -110,6 +112,7 @@ fn writes_of_a_paused_and_partitioned_holder_fail_and_never_apply() {
     if !can_mount() || !can_make_namespaces() {
         return;
     }
+    let_former_holders_run();
     let soon = Duration::from_secs(60);
     let network = Network::new(3);
     let cluster = Cluster::of(KEEPFS.as_ref(), network.addresses(), with_points());

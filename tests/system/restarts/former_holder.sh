@@ -50,9 +50,8 @@ holder 'exec 9<&-'
 restart --lost-lock ignore
 python3 -c "if True:
     import fcntl, os
-    files = [open('h/d/' + name, 'r+') for name in ['state', 'other']]
     child = os.fork()
-    file = files[bool(child)]
+    file = open('h/d/other' if child else 'h/d/state', 'r+')
     fcntl.lockf(file, fcntl.LOCK_EX, 1, 5)
     child and fcntl.lockf(file, fcntl.LOCK_UN, 1, 5)
     open('ready.%d' % bool(child), 'w')
