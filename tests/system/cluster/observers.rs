@@ -123,12 +123,12 @@ fn an_observer_fails_over_without_losing_or_repeating_a_write() {
 }
 
 #[test]
-fn a_disconnected_observer_serves_reads_and_reports_the_outage() {
+fn an_observer_with_offline_serve_serves_reads_and_reports_the_outage() {
     if !can_mount() {
         return;
     }
     let mut cluster = Cluster::start(1);
-    let observer = ObserverProcess::start(&cluster, "web7", &[]);
+    let observer = ObserverProcess::start(&cluster, "web7", &["-o", "offline=serve"]);
     fs::write(observer.path("config"), "v1").unwrap();
     cluster.replicas[0].kill();
     eventually("writes fail with EROFS", TIMEOUT, || {

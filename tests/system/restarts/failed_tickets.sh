@@ -30,6 +30,10 @@ queued /lock/q 1
 printf x >&7
 soon queued /lock/q 0
 
+# A guard would pause the taker before its write fails.
+export KEEPFS_LOST_LOCK=ignore
+restart
+
 # Starts `echo $$ >ticket`, and cuts the host off between the open and the write.
 begin_write() {
     rm -f opened writes
