@@ -290,8 +290,7 @@ impl Filesystem for Adapter {
 
         let caller = self.caller(req);
         let ino = self.admit(ino);
-        let subject = self.0.subject_of_open(ino, flags.0);
-        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, subject };
+        let read = Read { ino, thread: caller.pid, scope: Scope::Cache, subject: Subject::Path };
         let open = move |mount: &Arc<Mount>, admitted| match admitted {
             Ok(()) => mount.open_in_turn(caller, ino, flags.0, reply),
             Err(errno) => reply.error(errno),
@@ -318,7 +317,7 @@ impl Filesystem for Adapter {
         let args = ops::ReadArgs { offset, size, thread: req.pid(), into_cache: owner.is_none() };
         let needs = if args.into_cache { Needs::Pages } else { Needs::Tree };
         let ino = self.admit(ino);
-        let subject = self.0.subject_of_read(fh.0, args.into_cache);
+        let subject = if args.into_cache { Subject::Pages } else { Subject::Contents };
         let read = Read { ino, thread: req.pid(), scope: Scope::Tree, subject };
         self.0.when_current(read, needs, move |mount, admitted| match admitted {
             Ok(()) => mount.read(ino, fh.into(), args, reply),
@@ -420,7 +419,7 @@ impl Filesystem for Adapter {
     ) {
         let caller = self.caller(req);
         let args = ops::CopyArgs { from: from.0, from_offset, to: to.0, to_offset, length };
-        let subject = self.0.subject_of_read(from.0, false);
+        let subject = Subject::Contents;
         let read = Read { ino: self.admit(ino), thread: req.pid(), scope: Scope::Tree, subject };
 
         self.0.when_current(read, Needs::Tree, move |mount, admitted| match admitted {

@@ -22,14 +22,14 @@ impl FileAccess for Mounts {
     /// A file of the tree fits in one chunk. A backup stream can take several.
     fn print(&self, path: &Path) -> Result<(), Error> {
         let path = &resolve_in_mount(path)?;
-        let opened = path.clone();
-        let file = read_step(path, move || File::open(opened).map(Arc::new))?;
+        let file = Arc::new(File::open(path).map_err(Error::file("read", path))?);
         let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_BYTES_MAX);
 
         loop {
             let mut rest = Arc::clone(&file).take(FILE_BYTES_MAX + 1);
             let mut chunk = Vec::with_capacity(size as usize + 1);
-            let chunk = read_step(path, move || rest.read_to_end(&mut chunk).map(|_| chunk))?;
+            let read = move || rest.read_to_end(&mut chunk).map(|_| chunk);
+            let chunk = offline::unless_offline(path, read).map_err(Error::file("read", path))?;
 
             if chunk.len() as u64 <= FILE_BYTES_MAX {
                 return crate::cli::print(&chunk);
@@ -114,22 +114,4 @@ impl FileAccess for Mounts {
             false => fs::remove_file(path),
         }
     }
-}
-
-/// Runs a step of reading `path`, and fails if it waits for an offline host.
-fn read_step<T: Send + 'static>(
-    path: &Path,
-    step: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, Error> {
-    let result = if is_backup(path) { step() } else { offline::unless_offline(path, step) };
-    result.map_err(Error::file("read", path))
-}
-
-/// Returns whether `path` is a node's stream or lies in its snapshots. Those are read offline too.
-fn is_backup(path: &Path) -> bool {
-    let is_in_node =
-        |it: &Path| it.ancestors().nth(2).is_some_and(|it| it.ends_with("backup/node"));
-    let is_data = |it: &Path| it.ends_with("backup") || it.ends_with("snapshots");
-
-    path.ancestors().any(|it| is_data(it) && is_in_node(it))
 }

@@ -1,6 +1,8 @@
 //! Reads through a mount that fail, instead of waiting, once its host is offline.
 
 use crate::admin::find_mount;
+use crate::cluster::Status;
+use crate::procfs::mountinfo;
 use crate::util::threads;
 use crossbeam_channel::{RecvTimeoutError, bounded};
 use std::io;
@@ -37,7 +39,11 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     unless_offline(path, move || std::fs::read(file))
 }
 
+/// Returns whether a read of `path` waits now. Backups are read offline too, and may take long.
 fn holds_reads(path: &Path) -> bool {
-    let status = find_mount::containing(path).and_then(|mount| find_mount::status(&mount).ok());
-    status.is_some_and(|status| status.host.offline_mounts.iter().any(|it| it.holds_reads))
+    let Some(mount) = mountinfo::containing(path) else { return false };
+    let in_tree = mount.root.join(path.strip_prefix(&mount.point).unwrap_or(path));
+    let is_offline = |status: Status| status.host.offline_mounts.iter().any(|it| it.holds_reads);
+
+    !in_tree.starts_with("/backup") && find_mount::status(&mount.point).is_ok_and(is_offline)
 }

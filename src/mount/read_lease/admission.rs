@@ -27,7 +27,7 @@ pub(crate) struct Read {
 pub(crate) enum Subject {
     /// Names or attributes. They come from the last tree, or fail with `offline=fail`.
     Path,
-    /// The attributes of an open file, or contents that never get old. They are served.
+    /// The attributes of an open file. They come from the last tree.
     OpenFile,
     /// Contents for the caller. They wait: a shell would take an error for the end of its script.
     Contents,
@@ -62,12 +62,15 @@ impl Mount {
     /// Decides about a request that has waited for the cluster in vain.
     fn answer_unconfirmed(self: &Arc<Self>, read: Read, serve: Serve) {
         let when_offline = &self.core.read_lease.when_offline;
+        // Backups and their reports are needed most in an outage.
+        let waits = || when_offline.holds_reads && !self.core.cluster.tree().is_backup(read.ino);
+
         let ends_wait: CancelCheck = match read.subject {
             _ if read.scope == Scope::Root => return self.drop_root_listing(serve),
             Subject::Path if when_offline.fails_reads => return serve(self, Err(Errno::EHOSTDOWN)),
-            Subject::Contents if when_offline.holds_reads => is_told_to_stop,
+            Subject::Contents if waits() => is_told_to_stop,
             // After an error, a process that handles the signal would get SIGBUS from its mapping.
-            Subject::Pages if when_offline.holds_reads => is_being_killed,
+            Subject::Pages if waits() => is_being_killed,
             _ => return serve(self, Ok(())),
         };
 

@@ -31,7 +31,8 @@ impl Tree {
         upward.find_map(setting).is_some_and(|value| **value == *b"1") && !self.is_backup(directory)
     }
 
-    pub(in crate::tree) fn is_backup(&self, ino: Ino) -> bool {
+    /// Returns whether an inode is `/backup`, or lies below it.
+    pub(crate) fn is_backup(&self, ino: Ino) -> bool {
         self.above(ino).chain([ino]).any(|it| it == Ino::BACKUP)
     }
 

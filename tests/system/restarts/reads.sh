@@ -38,10 +38,8 @@ send() { python3 -c 'import os, sys; os.sendfile(1, os.open(sys.argv[1], 0), 0, 
 says_offline() { grep -q 'is offline' h/.keepfs/status; }
 restart --http 7100
 equal "$(send h/conf/app)" second
-echo second >o/conf/mapped
-python3 -c 'import mmap, time; page = mmap.mmap(0, 0); print(page[0], flush=True); time.sleep(300)' \
-    <>h/conf/mapped >is-mapped & mapper=$!
-soon test -s is-mapped
+mkdir h/backup/node/n && echo dump >h/backup/node/n/backup
+soon test -s h/backup/node/n/status
 cut_off
 ls h >listed & lister=$!
 never timeout 1 cat h/new
@@ -58,7 +56,7 @@ cat h/conf/app >waited & readers+=($!)
 grep . h/atomic/app >waited.atomic & readers+=($!)
 fails_with KeyboardInterrupt timeout -s INT 2 python3 -c 'open("h/conf/app").read()'
 never timeout 1 cat h/conf/app
-never timeout 1 cat h/conf/mapped
+timeout 10 cat h/backup/node/n/{status,snapshots/*/manifest} >/dev/null
 fails_with 'this host is offline' keepfs file cat h/conf/app
 fails_with 'Read-only' flock -n h/conf/app true
 never test -s sent -o -s waited -o -s waited.atomic
@@ -68,7 +66,6 @@ curl -s http://127.0.0.1:7100/readyz | grep -q offline
 signal_others CONT
 soon grep "$work/h is current again" h.log
 wait "${readers[@]}"
-kill $mapper
 equal "$(cat sent waited waited.atomic | xargs)" 'second second second'
 soon is_ready h
 never grep 'is lost' h.log

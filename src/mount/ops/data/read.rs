@@ -5,7 +5,6 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::errno;
 use crate::mount::ops::atomic::Occasion;
-use crate::mount::read_lease::Subject;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use crate::tree::history::Focus;
@@ -24,29 +23,6 @@ pub struct ReadArgs {
 }
 
 impl Mount {
-    /// Returns what an open hands out. The reader of a mapped file gets the kernel's pages.
-    pub(in crate::mount) fn subject_of_open(&self, ino: Ino, flags: i32) -> Subject {
-        let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
-        let gets_pages = is_reader && self.core.cache.mapped.is_mapped(ino);
-        if gets_pages { Subject::Contents } else { Subject::Path }
-    }
-
-    /// Returns what a read through `fh` hands out. Backups stay readable in an outage.
-    pub(in crate::mount) fn subject_of_read(&self, fh: u64, into_cache: bool) -> Subject {
-        let is_of_tree = |handle: Arc<Handle>| {
-            matches!(
-                handle.kind,
-                HandleKind::File | HandleKind::Ticket | HandleKind::BackupControl(_)
-            )
-        };
-
-        match self.core.handles.get(fh).is_some_and(is_of_tree) {
-            true if into_cache => Subject::Pages,
-            true => Subject::Contents,
-            false => Subject::OpenFile,
-        }
-    }
-
     pub(in crate::mount) fn read(
         self: &Arc<Self>,
         ino: Ino,
