@@ -57,7 +57,7 @@ pub struct Handle {
     pub(in crate::mount) reads_draft_of: Option<u64>,
     /// Set if it was opened beside a draft that its user may not be allowed to read.
     pub(in crate::mount) grant: Option<Grant>,
-    /// The version of the file whose size the kernel had at the open, if that is certain.
+    /// The version of an atomic file whose size the kernel had at the open, if that is certain.
     pub(in crate::mount) settled_generation: Option<u64>,
     /// Set by its first write, lock or publication. `ftruncate` then starts no draft.
     pub(in crate::mount) writes_in_place: AtomicBool,

@@ -29,15 +29,6 @@ impl Mount {
             .filter(|_| tree.attributes(ino).is_some_and(|it| it.mzxid <= invalidated))
     }
 
-    /// Returns the generation of a file, and makes the kernel forget the size of an older one.
-    pub(super) fn settle_generation(&self, ino: Ino) -> Option<u64> {
-        self.settled_generation(ino).or_else(|| {
-            let generation = self.core.cluster.tree().generation(ino);
-            self.core.invalidate_attributes(ino);
-            generation
-        })
-    }
-
     /// Handles COPY_FILE_RANGE, as from `cp` and `cat`. After EOPNOTSUPP the kernel copies through
     /// the page cache, which has only the newest version.
     pub(in crate::mount) fn copy_range(
@@ -56,9 +47,11 @@ impl Mount {
             None => return self.copy_plain(caller, &from, &to, args, reply),
         };
 
+        // The kernel may have cut the call at another version's size, and would then report the end
+        // of the file itself. After EINVAL, programs read and write instead.
         let is_partial = args.from_offset + args.length < content.size()
             && self.core.drafts.read_through(&from).is_none();
-        if is_partial && self.may_be_cut(&from) {
+        if is_partial && from.settled_generation != self.core.cluster.tree().generation(from.ino) {
             return reply.error(Errno::EINVAL);
         }
 
@@ -87,19 +80,8 @@ impl Mount {
             Err(refusal) => return reply.error(errno::of_refusal(refusal)),
         };
 
-        let is_partial = data.len() as u64 > args.length;
-        if is_partial && self.may_be_cut(from) {
-            return reply.error(Errno::EINVAL);
-        }
-
         data.truncate(length);
         self.write_copy(caller, to, args.to_offset, &data, reply);
-    }
-
-    /// Returns whether the kernel may have cut a call at another version's size. It would then
-    /// report the end of the file itself. After EINVAL, programs read and write instead.
-    fn may_be_cut(&self, from: &Handle) -> bool {
-        from.settled_generation != self.core.cluster.tree().generation(from.ino)
     }
 
     fn write_copy(

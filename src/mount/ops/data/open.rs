@@ -259,8 +259,6 @@ impl Mount {
         if is_atomic_reader {
             handle.settled_generation = self.settled_generation(ino);
             self.core.deferred_unlinks.note_read(caller.pid, ino);
-        } else if is_reader {
-            handle.settled_generation = self.settle_generation(ino);
         }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
         self.avoid_old_pages(ino, &mut fopen);
