@@ -28,7 +28,8 @@ pub(in crate::mount) type OnPublished = Box<dyn FnOnce(Result<(), Errno>) + Send
 pub(in crate::mount) struct Draft {
     pub handle: Arc<Handle>,
     pub progress: Mutex<Progress>,
-    /// The contents that it replaces. `None` for a new file, and after a handover.
+    /// The contents that it replaces. `None` for a new file, or if they have changed before a
+    /// handover.
     pub truncated: Option<Content>,
     /// Set from the start of the publication to its end. Lock it before `progress`.
     pub waiters: Mutex<Option<Vec<OnPublished>>>,

@@ -192,7 +192,14 @@ impl MountCore {
                 if progress.place.is_none() && progress.outcome.is_none() {
                     self.handles.note_draft(handle.ino, progress.truncation);
                 }
-                self.drafts.insert(Draft::new(handle, progress));
+
+                let tree = self.cluster.tree();
+                let version = tree.attributes(handle.ino).map(|it| it.version);
+                let is_unchanged = version == Some(progress.truncation.version);
+                let truncated = tree.content(handle.ino).filter(|_| is_unchanged).cloned();
+                drop(tree);
+
+                self.drafts.insert(Draft { truncated, ..Draft::new(handle, progress) });
             }
         }
     }

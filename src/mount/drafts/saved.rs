@@ -44,7 +44,7 @@ impl Draft {
             waiters: _, closes: _,
             // The next write asks again.
             allowance: _,
-            // Without it, any growth of the file counts as an append.
+            // The successor finds them in the tree.
             truncated: _,
         } = self;
 

@@ -30,6 +30,15 @@ echo another-long-version 1<>o/d/log
 end_service
 holds o/d/log started
 
+for change in 'echo another-long-version 1<>o/d/log:started' 'echo one >>o/d/log:started one'; do
+    echo old >h/d/log
+    serve h/d/log
+    restart
+    eval "${change%:*}"
+    end_service
+    equal "$(xargs <o/d/log)" "${change#*:}"
+done
+
 # The appends count toward the size limit of each write.
 serve h/d/log 'head -c 600000 /dev/zero || touch refused' 2>/dev/null
 head -c 500000 /dev/zero >>o/d/log

@@ -32,13 +32,20 @@ impl Mount {
             content_since(&self.core.cluster.tree(), draft.handle.ino, truncation).cloned();
         let Some(current) = current else { return progress };
 
-        let is_overwritten =
-            |old: &Content| old.read(0, truncation.size) != current.read(0, truncation.size);
-        if !draft.truncated.as_ref().is_some_and(is_overwritten) {
-            progress
-                .content
-                .write(progress.content.size(), &current.read(truncation.size, u64::MAX));
+        let start = |content: &Content| content.read(0, truncation.size);
+        let old = draft.truncated.as_ref().map_or_else(Vec::new, start);
+        if old != start(&current) {
+            return progress;
         }
+
+        let end = progress.content.size();
+        let room = self.core.cluster.tree().limits().file_bytes.saturating_sub(end);
+        if current.size() - truncation.size > room {
+            let ino = draft.handle.ino;
+            log::warn!("the new version of inode {ino} has no room for all appends of others");
+        }
+
+        progress.content.write(end, &current.read(truncation.size, room));
         progress
     }
 }
