@@ -39,7 +39,7 @@ impl Mount {
         }
 
         let end = progress.content.size();
-        let room = self.core.cluster.tree().limits().file_bytes.saturating_sub(end);
+        let room = self.core.cluster.tree().usage().limits.file_bytes.saturating_sub(end);
         if current.size() - truncation.size > room {
             let ino = draft.handle.ino;
             log::warn!("the new version of inode {ino} has no room for all appends of others");
