@@ -146,7 +146,7 @@ impl MmapPages {
         ino: Ino,
         thread: u32,
         read: std::ops::Range<u64>,
-        is_busy: fn(u32) -> bool,
+        is_busy: impl Fn(u32) -> bool,
     ) {
         let Some(pages) = self.pages_of(ino) else { return };
         let mut pages = pages.lock();

@@ -20,6 +20,10 @@ impl Mount {
         let mapped = &self.core.cache.mapped;
         let was_mapped = mapped.is_mapped(ino);
         mapped.record_read(ino, offset, size as usize, data);
+
+        // A thread sleeps until its reply is sent, which happens under the reply lock.
+        let is_replying = self.core.invalidation.reply_lock.is_locked();
+        let is_busy = |other| is_replying || is_busy(other);
         mapped.record_reader(ino, thread, offset..offset + u64::from(size), is_busy);
 
         // The kernel has cached a number of blocks that shows the holes.
