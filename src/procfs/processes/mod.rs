@@ -422,11 +422,13 @@ mod tests;
 
 /// Prepares a child of the daemon to outlive it. Call it before opening anything.
 pub(crate) fn detach_self(name: &str) -> std::io::Result<()> {
+    // The daemon waits for the name before it serves, and closing a file of its mount needs that.
+    start_session(name)?;
+
     // The daemon may have inherited a pipe or a lock, which must not outlive it.
     // SAFETY: this process has opened nothing yet.
     unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) };
-
-    start_session(name)
+    Ok(())
 }
 
 /// Like [`detach_self`], but returns the inherited files for the caller to close.
