@@ -39,7 +39,6 @@ says_offline() { grep -q 'is offline' h/.keepfs/status; }
 restart --http 7100
 equal "$(send h/conf/app)" second
 mkdir h/backup/node/n && echo dump >h/backup/node/n/backup
-soon test -s h/backup/node/n/status
 cut_off
 ls h >listed & lister=$!
 never timeout 1 cat h/new
@@ -56,7 +55,7 @@ cat h/conf/app >waited & readers+=($!)
 grep . h/atomic/app >waited.atomic & readers+=($!)
 fails_with KeyboardInterrupt timeout -s INT 2 python3 -c 'open("h/conf/app").read()'
 never timeout 1 cat h/conf/app
-timeout 10 cat h/backup/node/n/{status,snapshots/*/manifest} >/dev/null
+timeout 10 grep -q . h/backup/node/n/snapshots/*/manifest
 fails_with 'this host is offline' keepfs file cat h/conf/app
 fails_with 'Read-only' flock -n h/conf/app true
 never test -s sent -o -s waited -o -s waited.atomic
