@@ -75,21 +75,10 @@ impl MountCore {
         attributes: &Attributes,
         entry_ttl: Duration,
     ) {
-        self.reply_entry_to(0, reply, attributes, entry_ttl);
-    }
-
-    /// Like [`MountCore::reply_entry`], if the thread that gets the reply is known.
-    pub(super) fn reply_entry_to(
-        &self,
-        thread: u32,
-        reply: ReplyEntry,
-        attributes: &Attributes,
-        entry_ttl: Duration,
-    ) {
         self.cache.inodes.count_lookup(attributes.ino);
         let entry_ttl = entry_ttl.min(self.read_lease.ttl());
         let attr_ttl = self.attr_ttl(attributes.ino).min(entry_ttl);
-        let mut attr = self.attr_for(thread, attributes);
+        let mut attr = self.attr(attributes);
         attr.ino = self.view.node(attributes.ino);
         reply.entry_with_ttls(&attr_ttl, &entry_ttl, &attr, GENERATION);
     }

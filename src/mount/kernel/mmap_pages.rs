@@ -140,19 +140,12 @@ impl MmapPages {
     }
 
     /// Records that `thread` has read this range, whose pages an earlier reply may yet cut.
-    /// `is_busy` tells whether another thread may still be in the kernel.
-    pub fn record_reader(
-        &self,
-        ino: Ino,
-        thread: u32,
-        read: std::ops::Range<u64>,
-        is_busy: impl Fn(u32) -> bool,
-    ) {
+    pub fn record_reader(&self, ino: Ino, thread: u32, read: std::ops::Range<u64>) {
         let Some(pages) = self.pages_of(ino) else { return };
         let mut pages = pages.lock();
 
         // Each later page may end where one of the larger sizes does.
-        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now(), is_busy) {
+        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now()) {
             pages.doubt(size.max(read.start)..read.end);
         }
     }
@@ -161,6 +154,11 @@ impl MmapPages {
     pub fn record_size(&self, ino: Ino, size: u64, thread: u32) {
         let Some(pages) = self.pages_of(ino) else { return };
         let mut pages = pages.lock();
+
+        // Until the first page is read, there is none to cut, and only the last size matters.
+        if pages.by_number.is_empty() {
+            pages.sizes = SizeReplies::default();
+        }
 
         pages.sizes.record(size, thread, Instant::now());
         pages.doubt_beyond(size);
@@ -375,7 +373,7 @@ mod tests {
         let old_size: Step = |it| it.record_size(FILE, 4, 1);
         let new_size: Step = |it| it.record_size(FILE, 8, 2);
         let first_size: Step = |it| it.record_size(FILE, 2, 1);
-        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE, |_| true);
+        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE);
         let cut: Step = |it| assert!(it.record_write_back(FILE, 0, b"head"));
         let whole: Step = |it| _ = it.record_write_back(FILE, 0, b"headline");
 
@@ -387,7 +385,8 @@ mod tests {
             (vec![read, cut, whole], true),
             (vec![read, old_size], false),
             (vec![old_size, read, reader, new_size], true),
-            (vec![first_size, old_size, new_size, read, reader], false),
+            (vec![first_size, old_size, new_size, read, reader], true),
+            (vec![read, first_size, old_size, new_size, read, reader], false),
         ]
         .into_iter()
         .enumerate()

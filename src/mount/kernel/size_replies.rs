@@ -2,15 +2,14 @@
 //!
 //! A thread whose reply changes the size then zeroes the rest of the last page. It may have to wait
 //! for that page, which can be read again meanwhile, with a later append. The kernel does not say
-//! when it is done, so a reply counts while its thread runs or waits in the kernel, until it makes
-//! another request, and for at most a second.
+//! when it is done, so a reply counts until its thread makes another request, or for a second.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const ACTED_ON_WITHIN: Duration = Duration::from_secs(1);
 
-/// The replies since this host last resized the file itself. Those to an unknown thread are left out.
+/// The replies since this host last resized the file itself. Thread 0 stands for any unknown one.
 #[derive(Default)]
 pub(super) struct SizeReplies {
     last_size: Option<u64>,
@@ -27,7 +26,7 @@ impl SizeReplies {
         }
 
         // The kernel may ignore the first reply with a new size.
-        if thread != 0 && self.changed_at.is_some_and(|at| now < at + ACTED_ON_WITHIN) {
+        if self.changed_at.is_some_and(|at| now < at + ACTED_ON_WITHIN) {
             self.recent.insert((size, thread), now);
         }
     }
@@ -40,18 +39,14 @@ impl SizeReplies {
     }
 
     /// Returns the smallest size at which the kernel may yet cut a page that `thread` reads now.
-    pub fn smallest_pending(
-        &mut self,
-        thread: u32,
-        now: Instant,
-        is_busy: impl Fn(u32) -> bool,
-    ) -> Option<u64> {
+    pub fn smallest_pending(&mut self, thread: u32, now: Instant) -> Option<u64> {
         self.forget_finished(thread, now);
-        self.recent.keys().find(|(_, other)| is_busy(*other)).map(|(size, _)| *size)
+        self.recent.keys().next().map(|(size, _)| *size)
     }
 
     fn forget_finished(&mut self, thread: u32, now: Instant) {
-        self.recent.retain(|(_, other), at| *other != thread && now < *at + ACTED_ON_WITHIN);
+        let is_other = |other: u32| other != thread || other == 0;
+        self.recent.retain(|(_, other), at| is_other(*other) && now < *at + ACTED_ON_WITHIN);
     }
 }
 
@@ -62,7 +57,6 @@ mod tests {
     #[test]
     fn a_new_size_is_pending_until_its_thread_is_back_or_a_second_has_passed() {
         const READER: u32 = 9;
-        const ASLEEP: u32 = 8;
         let began = Instant::now();
         let at = |millis| began + Duration::from_millis(millis);
 
@@ -72,8 +66,7 @@ mod tests {
             (vec![(7, 1, 900), (12, 1, 1000)], 0, Some(12)),
             (vec![(7, 1, 900), (12, 1, 1000), (17, 2, 1100)], 0, Some(12)),
             (vec![(7, 1, 900), (12, 1, 1000), (17, 1, 1100)], 0, Some(17)),
-            (vec![(7, 0, 900), (12, 0, 1000), (17, 0, 1100)], 0, None),
-            (vec![(7, 1, 900), (12, ASLEEP, 1000), (17, 2, 1100)], 0, Some(17)),
+            (vec![(7, 0, 900), (12, 0, 1000), (17, 0, 1100)], 0, Some(12)),
             (vec![(7, 1, 900), (12, READER, 1000)], 0, None),
             (vec![(7, 1, 900), (12, READER, 1000), (12, 1, 1100)], 0, Some(12)),
             (vec![(7, 1, 0), (12, 1, 100), (12, 2, 1400)], 0, None),
@@ -84,8 +77,7 @@ mod tests {
             replies.iter().for_each(|(size, thread, time)| sizes.record(*size, *thread, at(*time)));
             sizes.record_own_growth(own_growth);
 
-            let pending = sizes.smallest_pending(READER, at(1500), |thread| thread != ASLEEP);
-            assert_eq!(pending, expected, "{replies:?}");
+            assert_eq!(sizes.smallest_pending(READER, at(1500)), expected, "{replies:?}");
         }
     }
 }

@@ -65,7 +65,7 @@ impl Mount {
                 let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
                 self.core.handles.note_getattr(ino, caller.pid);
                 self.core.cache.retries.reset(caller.pid, name);
-                self.core.reply_entry_to(caller.pid, reply, &attributes, reply_ttl);
+                self.core.reply_entry(reply, &attributes, reply_ttl);
             }
             Err(Refusal::NotFound) => {
                 drop(tree);

@@ -106,12 +106,6 @@ pub fn is_alive(id: u32) -> bool {
     Status::read(id).map_or_else(|| hidden::is_alive(id), |status| status.is_alive())
 }
 
-/// Returns whether a thread runs, or waits for a lock or a device in the kernel.
-pub(crate) fn is_busy(thread: u32) -> bool {
-    let status = Status::read(thread);
-    status.is_some_and(|it| field(&it.0, "State:").is_some_and(|it| it.starts_with(['R', 'D'])))
-}
-
 /// Returns whether a process is exiting: it has released its memory, but may still be blocked
 /// closing files.
 pub fn is_dying(id: u32) -> bool {

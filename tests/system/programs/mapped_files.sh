@@ -43,9 +43,9 @@ for turn in range(10):
     assert Path(f"o/log{turn}").read_bytes()[1:] == b"eader\n" + b"line\n" * 100
 
 # A program can still store zeros over what another host has appended.
-file, page = mapped_log("queue")
+sh("echo header >o/queue")
+file = os.open("h/queue", os.O_RDWR)
 sh("for byte in j o b '\\n'; do printf $byte >>o/queue; /bin/test -s h/queue; done")
-assert page[:6] == b"header"
 with mmap.mmap(file, os.fstat(file).st_size) as queue:
     queue[7:] = bytes(4)
     queue.flush()

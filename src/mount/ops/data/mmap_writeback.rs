@@ -8,7 +8,6 @@ use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::kernel::{Pages, errno};
 use crate::mount::pending::replies::is_killed;
 use crate::mount::{Caller, Mount};
-use crate::procfs::processes::is_busy;
 use crate::tree::{Command, Ino, SetAttributes, Stored, TimeOrStamp};
 use fuser::Errno;
 use std::sync::Arc;
@@ -20,11 +19,7 @@ impl Mount {
         let mapped = &self.core.cache.mapped;
         let was_mapped = mapped.is_mapped(ino);
         mapped.record_read(ino, offset, size as usize, data);
-
-        // A thread sleeps until its reply is sent, which happens under the reply lock.
-        let is_replying = self.core.invalidation.reply_lock.is_locked();
-        let is_busy = |other| is_replying || is_busy(other);
-        mapped.record_reader(ino, thread, offset..offset + u64::from(size), is_busy);
+        mapped.record_reader(ino, thread, offset..offset + u64::from(size));
 
         // The kernel has cached a number of blocks that shows the holes.
         if !was_mapped && mapped.is_mapped(ino) {
