@@ -49,7 +49,7 @@ pub struct Args {
     #[arg(long)]
     persistent_mount: bool,
     /// With `stop`, the holders of locks are stopped before their locks can pass on, and killed
-    /// if they have [default: ignore].
+    /// if they have [default: stop].
     #[arg(long, value_name = "ACTION", value_parser = ["ignore", "stop"])]
     lost_lock: Option<String>,
     /// Serve health checks, metrics and the web console on this address. A bare port means
