@@ -25,17 +25,11 @@ impl MountCore {
 
     /// Returns the attributes for a reply from which the kernel takes the file's size.
     pub(super) fn attr(&self, file: &Attributes) -> FileAttr {
-        self.attr_for(0, file)
-    }
-
-    /// Like [`MountCore::attr`], if the thread that gets the reply is known.
-    pub(super) fn attr_for(&self, thread: u32, file: &Attributes) -> FileAttr {
         let file = match self.truncation_stage(file) {
             Some(Stage::Shown) => Attributes { size: 0, stored: 0, ..*file },
             _ => *file,
         };
 
-        self.cache.mapped.record_size(file.ino, file.size, thread);
         self.attr_of_version(&file)
     }
 

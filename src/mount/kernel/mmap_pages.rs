@@ -9,19 +9,17 @@
 //! the kernel loaded. It also drops all pages of a file when the file is newly mapped for writing,
 //! so pages read before the file was opened read-write need no copy.
 //!
-//! One thing changes a page without a store: the kernel zeroes it beyond the size that it knows,
-//! when it writes the page back and when a reply changes that size. A page can have data there,
-//! which another host has appended. Such bytes are *in doubt*. If a write-back has lost the last of
+//! One thing changes a page without a store: the kernel zeroes it beyond the size that it knows. A
+//! page can have data there, which another host has appended. A write-back that ends within a page
+//! shows that size, so the bytes beyond it are *in doubt*. If the next one has lost the last of
 //! them, its zeros in their place are not stores.
 
-use super::size_replies::SizeReplies;
 use crate::tree::{Ino, Stored};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
 /// The granularity of the copies. No kernel has smaller pages.
 const PAGE_BYTES: usize = 4096;
@@ -53,7 +51,6 @@ struct PageCopies {
     by_number: BTreeMap<u64, Box<Page>>,
     /// By page number, the index from which the bytes of its copy are in doubt.
     doubts: BTreeMap<u64, usize>,
-    sizes: SizeReplies,
     /// The total number of copies across all files.
     count: Arc<AtomicUsize>,
 }
@@ -139,38 +136,6 @@ impl MmapPages {
         }
     }
 
-    /// Records that `thread` has read this range, whose pages an earlier reply may yet cut.
-    pub fn record_reader(&self, ino: Ino, thread: u32, read: std::ops::Range<u64>) {
-        let Some(pages) = self.pages_of(ino) else { return };
-        let mut pages = pages.lock();
-
-        // Each later page may end where one of the larger sizes does.
-        if let Some(size) = pages.sizes.smallest_pending(thread, Instant::now()) {
-            pages.doubt(size.max(read.start)..read.end);
-        }
-    }
-
-    /// Records the size in a reply with the file's attributes. `thread` is 0 if it is unknown.
-    pub fn record_size(&self, ino: Ino, size: u64, thread: u32) {
-        let Some(pages) = self.pages_of(ino) else { return };
-        let mut pages = pages.lock();
-
-        // Until the first page is read, there is none to cut, and only the last size matters.
-        if pages.by_number.is_empty() {
-            pages.sizes = SizeReplies::default();
-        }
-
-        pages.sizes.record(size, thread, Instant::now());
-        pages.doubt_beyond(size);
-    }
-
-    /// Records that this host makes the file at least so long.
-    pub fn record_own_growth(&self, ino: Ino, size: u64) {
-        if let Some(pages) = self.pages_of(ino) {
-            pages.lock().sizes.record_own_growth(size);
-        }
-    }
-
     /// Returns the bytes of a write-back that differ from the copies, or `None` if none do.
     pub fn diff(&self, ino: Ino, offset: u64, data: &[u8]) -> Option<Stored> {
         let mut changed = vec![0; data.len().div_ceil(8)];
@@ -248,7 +213,6 @@ impl MmapPages {
             incomplete: false,
             by_number: BTreeMap::new(),
             doubts: BTreeMap::new(),
-            sizes: SizeReplies::default(),
             count: Arc::clone(&self.pages),
         }
     }
@@ -258,17 +222,9 @@ impl PageCopies {
     /// Records that the kernel may zero the rest of the page in which a file of this size ends.
     fn doubt_beyond(&mut self, size: u64) {
         let end = size.checked_next_multiple_of(KERNEL_PAGE_BYTES_MAX).unwrap_or(u64::MAX);
-        self.doubt(size..end);
-    }
 
-    fn doubt(&mut self, bytes: std::ops::Range<u64>) {
-        if bytes.is_empty() {
-            return;
-        }
-
-        let numbers = page_number(bytes.start)..=page_number(bytes.end - 1);
-        for (number, _) in self.by_number.range(numbers) {
-            let from = bytes.start.saturating_sub(number * PAGE_BYTES as u64) as usize;
+        for (number, _) in self.by_number.range(page_number(size)..=page_number(end - 1)) {
+            let from = size.saturating_sub(number * PAGE_BYTES as u64) as usize;
             let doubt = self.doubts.entry(*number).or_insert(from);
             *doubt = from.min(*doubt);
         }
@@ -370,23 +326,14 @@ mod tests {
     fn a_zero_is_a_store_unless_the_kernel_may_have_cut_the_page_there() {
         type Step = fn(&MmapPages);
         let read: Step = |it| it.record_read(FILE, 0, PAGE_BYTES, b"headline");
-        let old_size: Step = |it| it.record_size(FILE, 4, 1);
-        let new_size: Step = |it| it.record_size(FILE, 8, 2);
-        let first_size: Step = |it| it.record_size(FILE, 2, 1);
-        let reader: Step = |it| it.record_reader(FILE, 3, 0..PAGE);
         let cut: Step = |it| assert!(it.record_write_back(FILE, 0, b"head"));
         let whole: Step = |it| _ = it.record_write_back(FILE, 0, b"headline");
 
         for (row, (steps, is_store)) in [
             (vec![read], true),
             (vec![read, cut], false),
-            (vec![read, cut, new_size], false),
             (vec![read, cut, read], true),
             (vec![read, cut, whole], true),
-            (vec![read, old_size], false),
-            (vec![old_size, read, reader, new_size], true),
-            (vec![first_size, old_size, new_size, read, reader], true),
-            (vec![read, first_size, old_size, new_size, read, reader], false),
         ]
         .into_iter()
         .enumerate()

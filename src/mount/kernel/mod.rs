@@ -17,7 +17,6 @@ mod mmap_pages;
 pub(crate) mod queue_lookups;
 mod referenced;
 pub(crate) mod root_note;
-mod size_replies;
 pub(crate) mod unlinked_attrs;
 mod unlinked_pins;
 pub(crate) mod write_reply;

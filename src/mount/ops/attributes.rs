@@ -76,9 +76,6 @@ impl Mount {
         // ESTALE rather than ENOENT, so that the kernel resolves the path again.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
         if let Some(private) = self.private_attributes(caller, attributes, fh) {
-            if private.size == attributes.size {
-                self.core.cache.mapped.record_size(ino, private.size, caller.pid);
-            }
             return reply.attr(&TTL_NONE, &self.core.attr_of_version(&private));
         }
 
@@ -86,7 +83,7 @@ impl Mount {
             self.core.handles.has_deferred_truncation(ino) && !self.core.reads_as_empty(ino);
         let attr = match is_deferred && self.is_truncator(caller, ino, fh) {
             true => FileAttr { size: 0, blocks: 0, ..self.core.view.attr(&attributes) },
-            false => self.core.attr_for(caller.pid, &attributes),
+            false => self.core.attr(&attributes),
         };
         reply.attr(&self.core.attr_ttl(ino), &attr);
     }
@@ -323,7 +320,6 @@ impl Mount {
         let truncates = self.core.handles.has_deferred_truncation(ino)
             && (resizes || sets_mtime || sets_id || reveals());
 
-        set.size.into_iter().for_each(|size| self.core.cache.mapped.record_own_growth(ino, size));
         let end = set.size.or(truncates.then_some(0));
         let command = Command::SetAttributes { ino, set: set.clone() };
         let on_result = move |mount: &Arc<Mount>, answer: Answer| match answer {

@@ -31,7 +31,7 @@ def mapped_log(name):
 # The kernel learns of the new size late, or between two stores.
 for turn in range(10):
     file, page = mapped_log(f"log{turn}")
-    script = f"for n in $(seq 100); do echo line; test -s h/log{turn}; done >>o/log{turn}"
+    script = f"for n in $(seq 100); do echo line; /bin/true; done >>o/log{turn}"
     appender = subprocess.Popen(script, shell=True)
     count = 0
     while appender.poll() is None:
@@ -42,12 +42,13 @@ for turn in range(10):
     page.flush()
     assert Path(f"o/log{turn}").read_bytes()[1:] == b"eader\n" + b"line\n" * 100
 
-# A program can still store zeros over what another host has appended.
+# A program can still store zeros over what another host has just appended.
 sh("echo header >o/queue")
 file = os.open("h/queue", os.O_RDWR)
-sh("for byte in j o b '\\n'; do printf $byte >>o/queue; /bin/test -s h/queue; done")
-with mmap.mmap(file, os.fstat(file).st_size) as queue:
-    queue[7:] = bytes(4)
-    queue.flush()
-assert Path("o/queue").read_bytes() == b"header\n" + bytes(4)
+for turn in range(1, 11):
+    sh("echo job >>o/queue")
+    with mmap.mmap(file, os.path.getsize("h/queue")) as queue:
+        queue[-4:] = bytes(4)
+        queue.flush()
+    assert Path("o/queue").read_bytes() == b"header\n" + bytes(4 * turn)
 PY

@@ -15,11 +15,10 @@ use std::sync::Arc;
 impl Mount {
     /// Records the reply to a READ into the page cache, before it is sent.
     pub(super) fn record_pages(&self, ino: Ino, args: ReadArgs, data: &[u8]) {
-        let ReadArgs { offset, size, thread, .. } = args;
+        let ReadArgs { offset, size, .. } = args;
         let mapped = &self.core.cache.mapped;
         let was_mapped = mapped.is_mapped(ino);
         mapped.record_read(ino, offset, size as usize, data);
-        mapped.record_reader(ino, thread, offset..offset + u64::from(size));
 
         // The kernel has cached a number of blocks that shows the holes.
         if !was_mapped && mapped.is_mapped(ino) {

@@ -44,9 +44,7 @@ impl Mount {
         let is_written_back = args.write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         if !is_written_back {
             self.core.handles.begin_write(&handle, args.data);
-            let end = args.offset + args.data.len() as u64;
-            handle.position.store(end, Ordering::Relaxed);
-            self.core.cache.mapped.record_own_growth(ino, end);
+            handle.position.store(args.offset + args.data.len() as u64, Ordering::Relaxed);
         }
 
         if let Some(takeover) = takeover.filter(|_| !is_written_back) {
@@ -353,7 +351,6 @@ impl Mount {
             libc::FALLOC_FL_ZERO_RANGE => AllocateMode::ZeroRange { keep_size },
             _ => return reply.error(Errno::ENOTSUP),
         };
-        self.core.cache.mapped.record_own_growth(ino, offset.saturating_add(length));
         if let Some(draft) = self.core.drafts.through(ino, fh) {
             let range = offset..offset.saturating_add(length);
             return self.allocate_draft(caller, draft, range, how, reply, move |mount, reply| {
