@@ -28,9 +28,6 @@ pub(in crate::mount) type OnPublished = Box<dyn FnOnce(Result<(), Errno>) + Send
 pub(in crate::mount) struct Draft {
     pub handle: Arc<Handle>,
     pub progress: Mutex<Progress>,
-    /// The contents that it replaces. `None` for a new file, or if they have changed before a
-    /// handover.
-    pub truncated: Option<Content>,
     /// Set from the start of the publication to its end. Lock it before `progress`.
     pub waiters: Mutex<Option<Vec<OnPublished>>>,
     /// The command that the history names.
@@ -256,7 +253,6 @@ impl Draft {
             handle,
             opener_holds: AtomicBool::new(!progress.was_closed),
             progress: Mutex::new(progress),
-            truncated: None,
             waiters: Mutex::default(),
             closes: AtomicU64::new(0),
             is_read_back: false.into(),

@@ -192,14 +192,7 @@ impl MountCore {
                 if progress.place.is_none() && progress.outcome.is_none() {
                     self.handles.note_draft(handle.ino, progress.truncation);
                 }
-
-                let tree = self.cluster.tree();
-                let version = tree.attributes(handle.ino).map(|it| it.version);
-                let is_unchanged = version == Some(progress.truncation.version);
-                let truncated = tree.content(handle.ino).filter(|_| is_unchanged).cloned();
-                drop(tree);
-
-                self.drafts.insert(Draft { truncated, ..Draft::new(handle, progress) });
+                self.drafts.insert(Draft::new(handle, progress));
             }
         }
     }

@@ -44,8 +44,6 @@ impl Draft {
             waiters: _, closes: _,
             // The next write asks again.
             allowance: _,
-            // The successor finds them in the tree.
-            truncated: _,
         } = self;
 
         Details {

@@ -1,4 +1,4 @@
-# Neither a draft nor a deferred removal erases what others have written since it began.
+# Neither a draft nor a deferred removal erases a write that has succeeded since it began.
 mkdir o/d
 keepfs role o/d --atomic
 mkfifo began go
@@ -10,40 +10,49 @@ serve() {
 }
 end_service() { : >go; wait $service; }
 
+# An append that the draft would erase fails. Once that is published, it succeeds.
 for old in none '' 'a long line of the old log'; do
-    for ending in : 'sync h/d/log' 'chmod 600 h/d/log' 'ln -f h/d/log h/d/link'; do
-        rm -f h/d/{log,link}
+    for host in o h; do
+        rm -f h/d/log
         [ "$old" = none ] || printf %s "$old" >h/d/log
-        serve h/d/log "$ending"
-        echo one >>o/d/log
-        echo two >>h/d/log
+        serve h/d/log
+        fails_with 'busy' bash -c "echo refused >>$host/d/log"
         end_service
-        equal "$old, $ending: $(xargs <o/d/log)" "$old, $ending: started one two"
-        cmp h/d/log o/d/log
+        echo kept >>$host/d/log
+        equal "$old, $host: $(xargs <o/d/log)" "$old, $host: started kept"
     done
 done
 
-# A longer overwrite is no append.
-echo old >h/d/log
-serve h/d/log
-echo another-long-version 1<>o/d/log
+# So it is for a descriptor that is older than the draft, and after a restart.
+exec 3>>o/d/log
+serve h/d/log 3>&-
+restart 3>&-
+fails_with 'busy' bash -c 'echo refused >&3'
+fails_with 'busy' bash -c 'echo refused >>h/d/log'
 end_service
-holds o/d/log started
+echo kept >&3
+exec 3>&-
+equal "$(xargs <o/d/log)" 'started kept'
 
-for change in 'echo another-long-version 1<>o/d/log:started' 'echo one >>o/d/log:started one'; do
-    echo old >h/d/log
-    serve h/d/log
-    restart
-    eval "${change%:*}"
-    end_service
-    equal "$(xargs <o/d/log)" "${change#*:}"
-done
+# The draft's own script can append.
+serve h/d/log 'echo own >>h/d/log'
+end_service
+equal "$(xargs <o/d/log)" 'started own'
 
-# The appends count toward the size limit of each write.
-serve h/d/log 'head -c 600000 /dev/zero || touch refused' 2>/dev/null
-head -c 500000 /dev/zero >>o/d/log
+# A draft that is only a truncation keeps appends.
+sh -c ': <began; : <go' >h/d/log & service=$!
+: >began
+echo one >>o/d/log
+echo two >>h/d/log
+end_service
+equal "$(xargs <o/d/log)" 'one two'
+
+# A draft that is dropped refuses none.
+serve h/d/log 'kill -KILL $$'
 end_service || :
-test -e refused
+echo three >>h/d/log
+soon sh -c 'echo four >>o/d/log'
+equal "$(xargs <o/d/log)" 'one two three four'
 
 # Of two saves, the later close still wins whole.
 serve h/d/log

@@ -38,10 +38,7 @@ impl Mount {
         progress.session = truncation.session;
 
         self.core.handles.note_draft(file.ino, truncation);
-
-        let mut draft = Draft::new(Arc::clone(handle), progress);
-        draft.truncated = self.core.cluster.tree().content(file.ino).cloned();
-        self.core.drafts.insert_truncating(draft);
+        self.core.drafts.insert_truncating(Draft::new(Arc::clone(handle), progress));
         true
     }
 
@@ -80,7 +77,6 @@ impl Mount {
             self.core.lose(&draft, Errno::EIO, "its writer has lost a lock");
         }
 
-        let appended = self.appended_bytes(&draft);
         let waiters = draft.waiters.lock();
         let mut progress = draft.progress.lock();
         if waiters.is_some() || progress.outcome.is_some() {
@@ -90,9 +86,7 @@ impl Mount {
             });
         }
 
-        let mut need = progress.need(ino, &edit);
-        need.size = need.size.saturating_add(appended);
-
+        let need = progress.need(ino, &edit);
         let may_edit = is_granted || progress.session == session && draft.allows(&need);
         if may_edit {
             progress.apply(&edit);

@@ -130,7 +130,7 @@ impl Mount {
     }
 
     fn propose_draft(self: &Arc<Self>, draft: Arc<Draft>, occasion: Occasion, is_repeated: bool) {
-        let progress = self.with_appends(&draft);
+        let progress = draft.progress.lock().clone();
         if progress.outcome.is_some() {
             return self.end_publication(&draft);
         }

@@ -248,12 +248,16 @@ impl Mount {
             return self.fail_write(&handle, Errno::EIO, reply);
         }
 
+        let appends = args.flags & libc::O_APPEND != 0;
+        if appends && self.has_pending_draft(ino) {
+            return self.fail_write(&handle, Errno::EBUSY, reply);
+        }
+
         handle.writes_in_place.store(true, Ordering::Relaxed);
         if !handle.direct {
             // The written data stays in the page cache.
             self.core.cache.inodes.mark_pages_cached(ino);
         }
-        let appends = args.flags & libc::O_APPEND != 0;
         let truncation = self.core.handles.take_truncation(ino, session);
         let place = match (truncation, appends) {
             (Some(truncation), true) => truncation.place(None),
@@ -269,6 +273,10 @@ impl Mount {
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
+            // This host's tree may have lacked the draft when the write was proposed.
+            Ok(_) if appends && mount.has_pending_draft(ino) => {
+                mount.fail_write(&handle, Errno::EBUSY, reply);
+            }
             Ok(Reply::Written { length, .. }) => {
                 if truncation.is_some() {
                     mount.note_emptied(ino);
