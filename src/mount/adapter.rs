@@ -317,7 +317,8 @@ impl Filesystem for Adapter {
         let args = ops::ReadArgs { offset, size, thread: req.pid(), into_cache: owner.is_none() };
         let needs = if args.into_cache { Needs::Pages } else { Needs::Tree };
         let ino = self.admit(ino);
-        let subject = if args.into_cache { Subject::Pages } else { Subject::Contents };
+        let subject =
+            if args.into_cache { Subject::Pages { fh: fh.into() } } else { Subject::Contents };
         let read = Read { ino, thread: req.pid(), scope: Scope::Tree, subject };
         self.0.when_current(read, needs, move |mount, admitted| match admitted {
             Ok(()) => mount.read(ino, fh.into(), args, reply),

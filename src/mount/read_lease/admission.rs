@@ -31,8 +31,10 @@ pub(crate) enum Subject {
     OpenFile,
     /// Contents for the caller. They wait: a shell would take an error for the end of its script.
     Contents,
-    /// Contents for the page cache. They wait too.
-    Pages,
+    /// Contents for the page cache. They cannot wait, because every writer would wait for their
+    /// locked pages. They fail for a handle that was opened in this outage. An older one gets the
+    /// last tree, so that a running program is not killed by SIGBUS.
+    Pages { fh: u64 },
 }
 
 type Serve = Box<dyn FnOnce(&Arc<Mount>, Result<(), Errno>) + Send>;
@@ -65,19 +67,24 @@ impl Mount {
         // Backups and their reports are needed most in an outage.
         let waits = || when_offline.holds_reads && !self.core.cluster.tree().is_backup(read.ino);
 
-        let ends_wait: CancelCheck = match read.subject {
-            _ if read.scope == Scope::Root => return self.drop_root_listing(serve),
-            Subject::Path if when_offline.fails_reads => return serve(self, Err(Errno::EHOSTDOWN)),
-            Subject::Contents if waits() => is_told_to_stop,
-            // After an error, a process that handles the signal would get SIGBUS from its mapping.
-            Subject::Pages if waits() => is_being_killed,
-            _ => return serve(self, Ok(())),
+        // A `read` of a file that is mapped for writing uses the page cache too.
+        let is_refused = |fh| {
+            self.core.read_lease.was_opened_offline(fh)
+                && !self.core.cache.mapped.is_mapped(read.ino)
         };
 
-        let on_end = move |mount: &Arc<Mount>, end: Result<Admission, Failure>| {
-            serve(mount, end.map(drop).map_err(errno_of_wait));
-        };
-        self.enqueue_read(read, true, ends_wait, on_end);
+        match read.subject {
+            _ if read.scope == Scope::Root => self.drop_root_listing(serve),
+            Subject::Path if when_offline.fails_reads => serve(self, Err(Errno::EHOSTDOWN)),
+            Subject::Pages { fh } if waits() && is_refused(fh) => serve(self, Err(Errno::EIO)),
+            Subject::Contents if waits() => {
+                let on_end = move |mount: &Arc<Mount>, end: Result<Admission, Failure>| {
+                    serve(mount, end.map(drop).map_err(errno_of_wait));
+                };
+                self.enqueue_read(read, true, is_told_to_stop, on_end);
+            }
+            _ => serve(self, Ok(())),
+        }
     }
 
     fn enqueue_read(

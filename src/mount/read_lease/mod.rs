@@ -47,6 +47,8 @@ struct Inner {
     /// Set at a handover, which leaves the waiting requests to the next daemon.
     is_abandoned: bool,
     has_logged_offline: bool,
+    /// The first handle that was opened in this outage. Later ones have higher numbers.
+    first_offline_handle: Option<u64>,
     /// When the last name expires that the kernel has got.
     names_expire_at: u64,
 }
@@ -70,6 +72,7 @@ impl ReadLease {
             waiting: Vec::new(),
             is_abandoned: false,
             has_logged_offline: false,
+            first_offline_handle: None,
             names_expire_at: clock::now() + READ_LEASE,
         };
 
@@ -152,6 +155,18 @@ impl ReadLease {
         self.when_offline.holds_reads && self.inner.lock().state.is_offline
     }
 
+    /// Records a new handle of a regular file.
+    pub fn note_open(&self, fh: u64) {
+        let mut inner = self.inner.lock();
+        if inner.state.is_offline {
+            inner.first_offline_handle = Some(inner.first_offline_handle.unwrap_or(fh).min(fh));
+        }
+    }
+
+    fn was_opened_offline(&self, fh: u64) -> bool {
+        self.inner.lock().first_offline_handle.is_some_and(|first| fh >= first)
+    }
+
     pub fn offline(&self) -> Option<OfflineMount> {
         self.inner.lock().state.is_offline.then(|| self.when_offline.clone())
     }
@@ -223,6 +238,7 @@ impl MountCore {
         let barrier = inner.state.next_barrier(newest, now);
         let is_offline = inner.state.is_offline;
         let was_offline = std::mem::replace(&mut inner.has_logged_offline, is_offline);
+        inner.first_offline_handle.take_if(|_| !is_offline);
         let _step = self.pending.in_flight.begin();
         drop(inner);
 

@@ -39,6 +39,8 @@ says_offline() { grep -q 'is offline' h/.keepfs/status; }
 restart --http 7100
 equal "$(send h/conf/app)" second
 mkdir h/backup/node/n && echo dump >h/backup/node/n/backup
+echo code >o/conf/library
+exec 4<h/conf/library
 cut_off
 ls h >listed & lister=$!
 never timeout 1 cat h/new
@@ -50,7 +52,14 @@ never test -s listed
 wait $lister
 says_offline
 equal "$(stat -c %s h/conf/app)" 7
-send h/conf/app >sent & readers=($!)
+
+# A read into the page cache cannot wait, because a write would wait for its page. Programs that
+# `sendfile` fails for go on with `read`. A file that was open before stays mappable.
+fails_with 'Input/output error' send h/conf/app
+fails_with 'Read-only' bash -c 'echo more >>h/conf/app'
+equal "$(python3 -c 'import mmap; print(mmap.mmap(4, 0, prot=1)[:4].decode())')" code
+exec 4<&-
+python3 -c 'import shutil; shutil.copyfile("h/conf/app", "sent")' & readers=($!)
 cat h/conf/app >waited & readers+=($!)
 grep . h/atomic/app >waited.atomic & readers+=($!)
 fails_with KeyboardInterrupt timeout -s INT 2 python3 -c 'open("h/conf/app").read()'

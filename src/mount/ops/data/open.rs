@@ -261,7 +261,7 @@ impl Mount {
             self.core.deferred_unlinks.note_read(caller.pid, ino);
         }
         handle.direct = fopen.contains(FopenFlags::FOPEN_DIRECT_IO);
-        self.avoid_old_pages(ino, &mut fopen);
+        self.avoid_old_pages(ino, is_reader, &mut fopen);
 
         let Some(handle) = self.core.insert_handle(handle) else {
             return reply.error(Errno::ESTALE);
@@ -272,6 +272,7 @@ impl Mount {
             return reply.error(Errno::ESTALE);
         };
 
+        self.core.read_lease.note_open(handle.fh);
         if is_file {
             self.expect_truncation(&handle);
         }
@@ -285,14 +286,18 @@ impl Mount {
     }
 
     /// Changes the flags of an open on a host that is slow or offline.
-    fn avoid_old_pages(&self, ino: Ino, fopen: &mut FopenFlags) {
-        // Not recorded in the handle, whose reads must check its grant.
-        if self.core.reads_uncached(ino) {
+    fn avoid_old_pages(&self, ino: Ino, is_reader: bool, fopen: &mut FopenFlags) {
+        let is_offline = self.core.read_lease.holds_back_contents();
+
+        // Only a direct read can wait, so an older kernel gets that too. It is not recorded in the
+        // handle, whose reads must check its grant.
+        let must_wait = is_offline && is_reader && !self.core.cache.mapped.is_mapped(ino);
+        if must_wait || self.core.reads_uncached(ino) {
             *fopen |= FopenFlags::FOPEN_DIRECT_IO;
         }
 
-        // `sendfile` would get old pages. Those of an open file may be locked by a waiting read.
-        if self.core.read_lease.holds_back_contents() && !self.core.handles.is_open(ino) {
+        // `sendfile` would get old pages. Those of an open file may be mapped.
+        if is_offline && !self.core.handles.is_open(ino) {
             fopen.remove(FopenFlags::FOPEN_KEEP_CACHE);
         }
     }
