@@ -83,6 +83,10 @@ impl Mount {
 
     /// Passes one change to the parts that it concerns. `own` is the mount's session.
     pub(super) fn dispatch_change(&self, own: Option<SessionId>, change: &Change) {
+        if let Change::Data { ino, offset: 0, length } = *change {
+            self.note_rewrite(ino, length);
+        }
+
         match change {
             Change::Orphaned { ino } => {
                 self.tickets.on_unlinked(*ino);

@@ -51,6 +51,8 @@ pub struct Handle {
     pub direct: bool,
     /// The data and time of the last read, if it returned the whole file.
     pub last_full_read: Mutex<Option<(Vec<u8>, Instant)>>,
+    /// Whether a single change has covered all of that data since.
+    pub(in crate::mount) is_rewritten: AtomicBool,
     /// Set until the first write has transferred an ephemeral entry to the writer.
     pub takeover: Mutex<Option<Takeover>>,
     /// The handle whose draft this one reads, because the same script has opened both.
@@ -154,6 +156,7 @@ impl Handle {
             strategy: None,
             direct: false,
             last_full_read: Mutex::default(),
+            is_rewritten: AtomicBool::new(false),
             takeover: Mutex::default(),
             reads_draft_of: None,
             grant: None,

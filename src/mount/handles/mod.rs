@@ -288,6 +288,16 @@ impl Handles {
         self.table.lock().open.get(&ino).is_some_and(|open| open.handles > 0)
     }
 
+    /// Returns the handles that are open only for reading the inode.
+    pub(in crate::mount) fn readers(&self, ino: Ino) -> Vec<Arc<Handle>> {
+        let table = self.table.lock();
+        if table.open.get(&ino).is_none_or(|open| open.handles == open.writers) {
+            return Vec::new();
+        }
+
+        table.handles.values().filter(|it| it.ino == ino && !it.is_writable()).cloned().collect()
+    }
+
     /// Returns whether the inode is open for writing on this mount.
     pub fn has_writers(&self, ino: Ino) -> bool {
         self.table.lock().open.get(&ino).is_some_and(|open| open.writers > 0)

@@ -153,6 +153,8 @@ impl Table {
             settled_generation: _,
             // It matters only to `is_fresh`.
             used: _,
+            // The successor may miss a change, so it assumes one.
+            is_rewritten: _,
         } = handle;
         // The successor counts the handles again, and finds the orphans in the tree.
         // Its next reader waits for the first write again.
@@ -237,6 +239,7 @@ impl Table {
             strategy: saved.strategy.map(restore_strategy),
             direct: saved.direct,
             last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
+            is_rewritten: true.into(),
             takeover: saved.takeover.into(),
             reads_draft_of: details.reads_draft_of,
             grant: details.grant,

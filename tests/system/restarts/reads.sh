@@ -31,6 +31,18 @@ wait $reader
 holds rest more
 exec 3<&-
 
+# A reader of a whole file gets no tail of a version that has replaced it, but reads on after
+# smaller changes.
+for change in 'echo 2-one-two >$file:' 'echo two >>$file; printf 2 1<>$file:two'; do
+    for file in o/counted h/counted; do
+        echo 1-one >$file
+        exec 3<h/counted
+        equal "$(file=$file python3 -Sc 'import os, sys; os.read(3, 99); os.system(sys.argv[1])
+print(os.read(3, 99).decode())' "${change%:*}")" "${change#*:}"
+        exec 3<&-
+    done
+done
+
 # Without contact a read waits and can be killed. `df` and the status answer.
 mkdir o/atomic && keepfs role o/atomic --atomic >/dev/null
 echo second | tee o/conf/app >o/atomic/app

@@ -2,7 +2,8 @@
 //!
 //! The kernel caches a file's length and its pages separately, so it can combine two versions, and
 //! it serves an open file without asking whether the host is current. If a direct reader has read
-//! all of one version and asks for more, it gets end-of-file, not the tail of a longer version.
+//! all of one version and asks for more, it gets end-of-file, not the tail of a longer version that
+//! has replaced it. After smaller changes it reads on, as on a local disk.
 
 use crate::mount::Mount;
 use crate::mount::handles::Handle;
@@ -35,20 +36,41 @@ impl Mount {
     ) -> Result<Vec<u8>, Refusal> {
         let (mut whole, tree) = (handle.last_full_read.lock(), self.core.cluster.tree());
         let data = tree.read(handle.ino, offset, size)?;
-        let replaced = whole.take().filter(|(previous, at)| {
+        let changed_at = tree.attributes(handle.ino).map_or(0, |it| it.mzxid);
+        let changed = whole.take().filter(|(previous, at)| {
             (offset == previous.len() as u64 && at.elapsed() < CONTINUATION_WINDOW)
                 && tree
                     .read(handle.ino, 0, previous.len())
                     .is_ok_and(|current| current != *previous)
         });
         drop(tree);
-        if replaced.is_some_and(|(_, at)| !self.may_know_of_change(handle, at)) {
+
+        // The extent of a change is known once the invalidator has passed it on.
+        let may_be_replaced = || {
+            self.core.view.direct_io
+                || !self.core.invalidation.has_processed(changed_at)
+                || handle.is_rewritten.load(Ordering::SeqCst)
+        };
+        if changed.is_some_and(|(_, at)| may_be_replaced() && !self.may_know_of_change(handle, at))
+        {
             return Ok(Vec::new());
         }
+
         if offset == 0 && data.len() < size {
             *whole = Some((data.clone(), Instant::now()));
+            handle.is_rewritten.store(false, Ordering::SeqCst);
         }
         Ok(data)
+    }
+
+    /// Tells the readers of a file that one change has covered its first `length` bytes.
+    pub(in crate::mount) fn note_rewrite(&self, ino: Ino, length: u64) {
+        for reader in self.core.handles.readers(ino) {
+            let whole = reader.last_full_read.lock();
+            if whole.as_ref().is_some_and(|(data, _)| data.len() as u64 <= length) {
+                reader.is_rewritten.store(true, Ordering::SeqCst);
+            }
+        }
     }
 
     /// Returns whether the reader may know of a change after `since`: it has taken a lock, called
