@@ -39,6 +39,14 @@ serve h/d/log 'echo own >>h/d/log'
 end_service
 equal "$(xargs <o/d/log)" 'started own'
 
+# A script that truncates its file twice leaves nothing behind that would refuse an append.
+for round in {1..20}; do
+    sh -c '{ echo one; echo two >h/d/log; } >h/d/log'
+    echo three >>o/d/log
+    sh -c "echo one >h/d/new$round 2>h/d/new$round"
+    echo two >>o/d/new$round
+done
+
 # A draft that is only a truncation keeps appends.
 sh -c ': <began; : <go' >h/d/log & service=$!
 : >began

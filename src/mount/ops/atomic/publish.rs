@@ -235,13 +235,27 @@ impl Mount {
 
         let is_owned = self.core.cluster.tree().ends_with_session(ino);
         if !is_new || !is_owned {
-            return self.end_publication(&draft);
+            return self.close_predecessors(draft);
         }
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             mount.ephemerals.watch_named(ino, bound_to);
-            mount.end_publication(&draft);
+            mount.close_predecessors(draft);
         });
+    }
+
+    /// Ends the publication after the holds of the drafts that it has retired, because other hosts
+    /// refuse appends while there is one.
+    fn close_predecessors(self: &Arc<Self>, draft: Arc<Draft>) {
+        let closes = self.core.close_reports.take_of_drafts(draft.handle.ino);
+        if closes.is_empty() {
+            return self.end_publication(&draft);
+        }
+
+        let session = draft.progress.lock().session;
+        let command = WriteCommand::Close(closes).to_command();
+        let done = move |mount: &Arc<Mount>, _| mount.end_publication(&draft);
+        self.core.submit(self, Caller::KERNEL, session, command, done);
     }
 
     pub(super) fn end_publication(&self, draft: &Draft) {

@@ -273,10 +273,6 @@ impl Mount {
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
-            // This host's tree may have lacked the draft when the write was proposed.
-            Ok(_) if appends && mount.has_pending_draft(ino) => {
-                mount.fail_write(&handle, Errno::EBUSY, reply);
-            }
             Ok(Reply::Written { length, .. }) => {
                 if truncation.is_some() {
                     mount.note_emptied(ino);
