@@ -8,7 +8,7 @@ is_locked() { flock -n -E 0 "$1" false; }
 ask_doctor() { keepfs doctor --at /keep | tee /run/findings; }
 doctor_says() { grep -F "$1" /run/findings; }
 unit_processes() { for pid in $(< $cgroup/cgroup.procs); do cat /proc/$pid/comm || true; done; }
-has_two() { [ "$(unit_processes | grep -cx "$1")" = 2 ]; }
+has() { [ "$(unit_processes | grep -cx "$2")" = "$1" ]; }
 cgroup=/sys/fs/cgroup/system.slice/keepfs.service
 
 : everything has started, in order
@@ -54,8 +54,9 @@ soon unit_has keepfs ActiveState active
 grep upgraded app.conf
 unit_processes | fails grep -x sleep
 # The old helpers exit, and the new ones name themselves, while the daemon already serves.
-soon has_two mount-keeper
-cgroup=${cgroup%/*}/keepfs-guards soon has_two lock-guard
+soon has 2 mount-keeper
+# The observer has a guard too.
+cgroup=${cgroup%/*}/keepfs-guards soon has 3 lock-guard
 
 : the units outlive a greedy child, and any number of starts
 for setting in OOMPolicy=continue ManagedOOMPreference=omit TasksMax=infinity StartLimitIntervalUSec=0; do

@@ -22,7 +22,8 @@ case $* in
 'enable --now keepfs-mount' | 'restart keepfs-mount')
     [ "$1" = enable ] || keepfs stop /keep >/dev/null
     DIR=/keep
-    OPTIONS=$(sed -n 's/^OPTIONS=//p' /etc/default/keepfs-mount)
+    OPTIONS=
+    [ ! -e /etc/default/keepfs-mount ] || OPTIONS=$(sed -n 's/^OPTIONS=//p' /etc/default/keepfs-mount)
     start /lib/systemd/system/keepfs-mount.service
     await_mount
     ;;
