@@ -1,8 +1,18 @@
 //! An append fails beside another script's draft, whose publication would erase it.
+//!
+//! No writer waits until other hosts see its hold, so this host's tree can lack the start or the end
+//! of a draft. A barrier confirms a refusal. An append that meets the draft only when it is
+//! committed fails too, with EIO, because the old version has it.
 
-use crate::mount::Mount;
 use crate::mount::drafts::Draft;
+use crate::mount::handles::Handle;
+use crate::mount::kernel::errno;
+use crate::mount::kernel::write_reply::WriteReply;
+use crate::mount::ops::WriteArgs;
+use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
+use fuser::Errno;
+use std::sync::Arc;
 
 /// Returns whether a draft has been written to, and has yet to replace its file.
 fn is_pending(draft: &Draft) -> bool {
@@ -21,5 +31,26 @@ impl Mount {
             self.core.cluster.tree().drafting_sessions(ino).any(|it| Some(it) != own);
 
         is_elsewhere || self.core.drafts.of_file(ino).iter().any(|it| is_pending(it))
+    }
+
+    /// Refuses an append, unless the draft that this host knows of has ended.
+    pub(in crate::mount) fn append_beside_draft(
+        self: &Arc<Self>,
+        caller: Caller,
+        handle: Arc<Handle>,
+        args: &WriteArgs<'_>,
+        reply: WriteReply,
+    ) {
+        let WriteArgs { offset, write_flags, flags, .. } = *args;
+        let data = args.data.to_vec();
+
+        self.core.read_barrier(self, caller, move |mount, current| match current {
+            Err(failure) => reply.error(errno::of_failure(failure)),
+            Ok(_) if mount.has_pending_draft(handle.ino) => reply.error(Errno::EBUSY),
+            Ok(_) => {
+                let args = WriteArgs { offset, data: &data, write_flags, flags };
+                mount.write_file(caller, handle.ino, handle, args, reply);
+            }
+        });
     }
 }

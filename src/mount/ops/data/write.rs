@@ -250,7 +250,7 @@ impl Mount {
 
         let appends = args.flags & libc::O_APPEND != 0;
         if appends && self.has_pending_draft(ino) {
-            return self.fail_write(&handle, Errno::EBUSY, reply);
+            return self.append_beside_draft(caller, handle, &args, reply);
         }
 
         handle.writes_in_place.store(true, Ordering::Relaxed);
@@ -273,6 +273,9 @@ impl Mount {
         let issuer = handle.command.as_ref().map(|it| self.core.commands.of_write(it, caller.pid));
         let writer = Writer { issuer, stays_open: !is_ticket };
         let on_result = move |mount: &Arc<Mount>, answer| match answer {
+            Ok(_) if appends && mount.has_pending_draft(ino) => {
+                mount.fail_write(&handle, Errno::EIO, reply);
+            }
             Ok(Reply::Written { length, .. }) => {
                 if truncation.is_some() {
                     mount.note_emptied(ino);
