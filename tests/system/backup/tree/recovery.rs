@@ -260,7 +260,7 @@ fn the_manual_steps_have_the_same_guards() {
 
     new.sh(&documented_commands().replace(".keepfs-tree -", lost));
     assert_eq!(new.sh(SHOW), shown);
-    new.until("test ! -e $a$n/.lost-history && grep -A1 filled $a$n/.history | grep /files");
+    new.until("test ! -e $a$n/.lost-history && grep 'parent\": \"' $a$n/.history");
     new.sh("test ! -e $a/backup/.lost-tree; echo > $a/later");
     assert!(!new.sh("$k status $a").contains("is not restored"));
     new.until(&format!("test -s $a{NODE}/strategy"));
