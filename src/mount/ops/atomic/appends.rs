@@ -1,8 +1,9 @@
 //! An append fails beside another script's draft, whose publication would erase it.
 //!
 //! No writer waits until other hosts see its hold, so this host's tree can lack the start or the end
-//! of a draft. A barrier confirms a refusal. An append that meets the draft only when it is
-//! committed fails too, with EIO, because the old version has it.
+//! of a draft. A barrier confirms a refusal. An append that finds the draft only once it is
+//! committed fails with EIO, because the old version has it. If the draft is published by then, the
+//! append counts as one before it.
 
 use crate::mount::drafts::Draft;
 use crate::mount::handles::Handle;
