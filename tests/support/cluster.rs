@@ -413,6 +413,27 @@ impl Replica {
         }
     }
 
+    /// Kills the daemon's guards, which would otherwise end a test that still holds a ticket. The
+    /// daemon is stopped first, so that it starts no new ones.
+    fn kill_guards(&mut self) {
+        let Some(daemon) = self.process.as_mut() else { return };
+        if !matches!(daemon.try_wait(), Ok(None)) {
+            return;
+        }
+        send(daemon.id(), libc::SIGSTOP);
+
+        let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+        let threads = fs::read_dir(format!("/proc/{}/task", daemon.id())).into_iter().flatten();
+        let children =
+            String::from_iter(threads.flatten().map(|it| read(it.path().join("children"))));
+
+        for child in children.split_whitespace() {
+            if read(format!("/proc/{child}/comm").into()) == "lock-guard\n" {
+                send(child.parse().unwrap(), libc::SIGKILL);
+            }
+        }
+    }
+
     /// Sends SIGTERM and returns the exit code, or `None` if the daemon was not running or died of
     /// a signal.
     pub fn stop(&mut self) -> Option<i32> {
@@ -469,6 +490,7 @@ impl Replica {
 
 impl Drop for Replica {
     fn drop(&mut self) {
+        self.kill_guards();
         self.kill();
         detach(&self.mount);
         if std::thread::panicking() {
