@@ -128,7 +128,8 @@ fn measure(cluster: &Cluster, mode: &str, observers: &[Observer]) -> plot::Point
         }
         latencies
     };
-    write(0).truncate(0);
+    // The first round warms up.
+    write(0);
     let mut alone = write(0);
     alone.sort();
     let before = cpu::used(leader.pid()).unwrap();

@@ -85,8 +85,8 @@ impl FromStr for FileId {
             return Err(invalid());
         }
         let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
-        for (byte, digits) in id.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            *byte = value(digits[0]) << 4 | value(digits[1]);
+        for (byte, [high, low]) in id.iter_mut().zip(text.as_bytes().as_chunks().0) {
+            *byte = value(*high) << 4 | value(*low);
         }
         Ok(FileId(id))
     }

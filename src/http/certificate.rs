@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::util::input;
 use crate::util::panics::contained;
+use crate::util::tls_provider::tls_provider;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -86,7 +87,7 @@ fn parse(pem: &[u8], clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerC
     let chain = chain.map_err(|error| format!("cannot parse the certificates: {error}"))?;
     let key = PrivateKeyDer::from_pem_slice(pem)
         .map_err(|error| format!("cannot parse the private key: {error}"))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| {

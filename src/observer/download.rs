@@ -55,7 +55,7 @@ impl Downloads {
     /// Tells the replica what it can leave out of the image.
     fn answer_offer(&mut self) -> io::Result<()> {
         let tree = self.shared.tree.read().clone();
-        let base = Some(tree).filter(|_| !self.shared.has_bad_data.load(Ordering::Relaxed));
+        let base = (!self.shared.has_bad_data.load(Ordering::Relaxed)).then_some(tree);
         let known = self
             .image
             .build_on(base, u64::from_le_bytes(random::bytes().map_err(io::Error::other)?));

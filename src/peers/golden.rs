@@ -207,7 +207,7 @@ fn call_and_relay_frames() -> Vec<Framed> {
         framed(kind::CALL, &b"{}".to_vec()),
         framed(
             kind::WANTED_PATHS,
-            &Wanted { paths: vec!["/config".into()], client: [b'm'].into() },
+            &Wanted { paths: vec!["/config".into()], client: (*b"m").into() },
         ),
         framed(kind::REQUEST, &observer::Request::Feeds { address }),
         framed(kind::REQUEST, &observer::Request::FedBy { feeder: 300 }),

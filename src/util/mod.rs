@@ -28,6 +28,7 @@ pub(crate) mod temporary_names;
 pub(crate) mod terminal;
 pub(crate) mod test_points;
 pub(crate) mod threads;
+pub(crate) mod tls_provider;
 pub(crate) mod units;
 pub(crate) mod visibility;
 pub(crate) mod wait_status;

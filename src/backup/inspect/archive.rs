@@ -132,7 +132,7 @@ impl Layout {
         }
         let mut tar = Builder::new(Vec::new());
         tar.append_pax_extensions(pax.iter().map(|(key, value)| (&**key, &**value)))?;
-        let mut file = Some(entry).filter(|_| kind == Kind::File);
+        let mut file = (kind == Kind::File).then_some(entry);
         let identity = file.as_ref().and_then(|file| file.shared);
         if let Some(first) = identity.and_then(|identity| self.links.get(&identity)) {
             header.set_entry_type(EntryType::Link);

@@ -202,7 +202,7 @@ fn begins_setting(text: &str, current: &str) -> bool {
 fn split_key(text: &str) -> Option<(&str, &str)> {
     let length = text.find(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c))?;
     let (key, rest) = text.split_at(length);
-    Some((key, rest.trim_start().strip_prefix('=')?)).filter(|_| !key.is_empty())
+    (!key.is_empty()).then_some((key, rest.trim_start().strip_prefix('=')?))
 }
 
 /// Splits off the first shell word as it is written, and the blanks after it.

@@ -108,7 +108,7 @@ fn pairs<'a>(mut numbers: impl Iterator<Item = &'a [u8]>) -> Option<Vec<(u64, u6
 
 /// Parses old GNU map entries, each two 12-byte numbers, up to the first empty entry.
 fn entries(field: &[u8]) -> Option<Vec<(u64, u64)>> {
-    let used = field.chunks_exact(24).take_while(|entry| entry[0] != 0);
+    let used = field.as_chunks::<24>().0.iter().take_while(|entry| entry[0] != 0);
     used.map(|entry| number(&entry[..12]).zip(number(&entry[12..]))).collect()
 }
 

@@ -10,7 +10,7 @@ use crate::peers::identity::Token;
 use crate::peers::identity::token::PREFIX;
 use crate::report::text::table;
 use crate::util::input;
-use clap::builder::PossibleValue;
+use clap::builder::{ArgPredicate, PossibleValue};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -42,8 +42,7 @@ pub struct Args {
     #[arg(long, default_value = "replica")]
     #[arg(value_parser = ["replica".into(), PossibleValue::new("observer").alias("mount")])]
     #[arg(default_value_if("read_only", "true", "observer"))]
-    #[arg(default_value_if("read", clap::builder::ArgPredicate::IsPresent, "observer"))]
-    #[arg(default_value_if("write", clap::builder::ArgPredicate::IsPresent, "observer"))]
+    #[arg(default_value_ifs(["read", "write"].map(|it| (it, ArgPredicate::IsPresent, "observer"))))]
     #[arg(default_value_if("root_squash", "true", "observer"))]
     role: String,
     /// Accept only a host with this name [default: any name].

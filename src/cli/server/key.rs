@@ -110,7 +110,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         None => {
             make_private(io::stdout().as_fd().try_clone_to_owned())
                 .map_err(Error::file("restrict the permissions of", "standard output"))?;
-            crate::cli::print(format!("{}\n", &*Secret::generate()?.to_text()).as_bytes())?;
+            crate::cli::print(format!("{}\n", *Secret::generate()?.to_text()).as_bytes())?;
         }
     }
 

@@ -175,7 +175,7 @@ impl Handles {
         let lock = HeldLock { fh, session, processes: [process, handle.opener] };
         let former = table.set_lock(handle.ino, fh, None).filter(|(it, _)| it.session == session);
         let extent = former.and_then(|(_, details)| details.extent);
-        let locker = Some(process).filter(|_| process != handle.opener);
+        let locker = (process != handle.opener).then_some(process);
         let locker = locker.and_then(|pid| Some((pid, identity(pid)?)));
         table.set_lock(handle.ino, fh, Some((lock, LockDetails { locker, extent })));
     }

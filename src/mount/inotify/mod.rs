@@ -242,7 +242,7 @@ impl Replayer {
         let replay = replay.map(|time| self.backoff_until().map_or(time, |until| until.max(time)));
         let looks = [self.watchers.next_recheck_at(), self.watchers.next_sample_at()];
         let scan = looks.into_iter().flatten().fold(self.watchers.next_scan_at(), Instant::min);
-        let scan = Some(scan).filter(|_| self.pending.has_undecided());
+        let scan = self.pending.has_undecided().then_some(scan);
         [replay, scan, self.moved_directories.due_at(), self.helper_release_at]
             .into_iter()
             .flatten()

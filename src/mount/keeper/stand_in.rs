@@ -288,8 +288,9 @@ impl StandIn {
             return None;
         }
         if opcode == BATCH_FORGET {
-            let forget = |one| self.lookups.subtract(word(one, 0), word(one, 1));
-            body[8..].chunks_exact(16).for_each(forget);
+            for one in body[8..].as_chunks::<16>().0 {
+                self.lookups.subtract(word(one, 0), word(one, 1));
+            }
             return None;
         }
 

@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn queued_dialers_that_have_given_up_get_no_handshake() {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::util::tls_provider::tls_provider());
         let builder = ServerConfig::builder_with_provider(provider);
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));

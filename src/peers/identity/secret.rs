@@ -266,7 +266,7 @@ mod tests {
         let keyring = Keyring::new(one.clone(), Some(two));
         assert_eq!(Keyring::parse(&keyring.to_text()).unwrap(), keyring);
         assert_eq!(
-            Keyring::parse(&format!("# ours\n\n{}\n", &*one.to_text())).unwrap().trusted(),
+            Keyring::parse(&format!("# ours\n\n{}\n", *one.to_text())).unwrap().trusted(),
             [one]
         );
         let debug_text = format!("{keyring:?} {:?}", keyring.signs());

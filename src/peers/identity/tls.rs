@@ -8,6 +8,7 @@ use super::csr::KeyRequest;
 use super::endorsement;
 use super::{Keyring, Role, Subject};
 use crate::error::Error;
+use crate::util::tls_provider::tls_provider;
 use bincode::{Decode, Encode};
 use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -198,7 +199,7 @@ pub fn subject_of(certificates: Option<&[CertificateDer<'_>]>) -> Result<Subject
 
 /// Returns the crypto provider. AES-128 comes first, as it is fastest with hardware AES.
 fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
+    let mut provider = tls_provider();
     provider.cipher_suites = vec![
         ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
         ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
@@ -242,7 +243,7 @@ impl Verifier {
     }
 
     fn with_trust(trust: Trust) -> Verifier {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = tls_provider().signature_verification_algorithms;
         Verifier { trust, current: Vec::new(), retired: Vec::new(), algorithms }
     }
 

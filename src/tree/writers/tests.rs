@@ -95,7 +95,8 @@ pub(in crate::tree) fn random_step(
         4 => reserve(ino, purpose, 5000),
         5..=7 => WriteCommand::Publish(Publish {
             stays_open: dice.below(2) == 0,
-            new_name: (dice.below(4) == 0).then(|| NewName { name: [b'a'].into(), replaces: true }),
+            new_name: (dice.below(4) == 0)
+                .then(|| NewName { name: (*b"a").into(), replaces: true }),
             ..version(ino, purpose, &vec![it.tree.zxid() as u8; dice.pick(&[0, 9, 70_000])])
         }),
         8 => append(ino, vec![dice.pick(&holds)]),

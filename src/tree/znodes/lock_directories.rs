@@ -40,7 +40,7 @@ impl Txn<'_> {
     /// children become tickets. Call it before the role changes.
     pub fn track_role(&mut self, directory: Ino, role: Role) {
         let Some(view) = self.tree.znodes().of(directory) else { return };
-        let adopted = Some(view).filter(|_| role == Role::Lock).and_then(contenders);
+        let adopted = (role == Role::Lock).then_some(view).and_then(contenders);
         self.tree.edit_znode(directory, |znode| {
             znode.update_ext(|ext| ext.lifetime = Lifetime::Persistent);
         });

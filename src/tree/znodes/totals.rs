@@ -54,7 +54,7 @@ impl Tree {
 
     /// Adds a change to the totals of the znode `ino` and of those above it.
     pub(super) fn adjust_totals(&mut self, ino: Ino, change: SubtreeUsage) {
-        let mut next = Some(ino).filter(|_| !self.znodes.totals.is_empty());
+        let mut next = (!self.znodes.totals.is_empty()).then_some(ino);
         while let Some(ino) = next {
             if let Some(total) = self.znodes.totals.get_mut(ino) {
                 *total += change;

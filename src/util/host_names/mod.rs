@@ -114,7 +114,7 @@ fn split(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let is_name = address.parse::<SocketAddr>().is_err() && file::can_hold(host);
 
-    Some((host, port.parse().ok()?)).filter(|_| is_name)
+    is_name.then_some((host, port.parse().ok()?))
 }
 
 impl Lookup {

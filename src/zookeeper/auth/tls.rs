@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::http::Certificate;
 use crate::limits::SETTINGS_BYTES_MAX;
 use crate::util::input;
+use crate::util::tls_provider::tls_provider;
 use crate::zookeeper::settings::TlsSettings;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -49,6 +50,6 @@ fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn s
     if roots.is_empty() {
         return Err("the file has no PEM certificate".into());
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider());
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }

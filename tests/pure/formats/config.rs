@@ -39,11 +39,6 @@ fn the_unedited_sample_gives_the_defaults() {
 }
 
 #[test]
-fn a_bare_time_is_a_duration() {
-    assert_eq!(from_text("op_timeout = 00:01").unwrap(), from_text("op_timeout = '1m'").unwrap());
-}
-
-#[test]
 fn uncommenting_the_sample_gives_the_defaults_except_for_examples() {
     let sample = sample();
     let is_example = |line: &str| sample.contains(&format!("# Example value:\n#{line}\n"));

@@ -180,11 +180,11 @@ fn forced_recovery_keeps_all_data_of_the_last_replica() {
     let data = cluster.replicas[2].data.clone();
     let running = keepfs(&format!("debug inspect {}", data.display()));
     assert!(running.out.contains("is using it"), "{}", running.out);
-    for index in 0..3 {
-        cluster.replicas[index].kill();
+    for replica in &mut cluster.replicas {
+        replica.kill();
     }
-    for index in 0..2 {
-        wipe(&cluster.replicas[index].data);
+    for replica in &cluster.replicas[..2] {
+        wipe(&replica.data);
     }
     let report = keepfs(&format!("debug inspect --json {}", data.display()));
     let report: serde_json::Value = serde_json::from_str(&report.out).unwrap();

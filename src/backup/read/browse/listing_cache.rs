@@ -11,8 +11,6 @@ const ENTRIES_MAX: u64 = 1 << 16;
 /// The most that a listing counts for. The cache would refuse one that is about its own size, and
 /// each lookup in that directory would read it again. Only one listing of this weight fits.
 const WEIGHT_MAX: u64 = ENTRIES_MAX / 4 * 3;
-/// The expected number of listings, from which the cache derives how many evictions it remembers.
-const LISTINGS_EXPECTED: usize = 4096;
 
 #[derive(PartialEq, Eq, Hash)]
 enum Key {
@@ -34,7 +32,7 @@ pub struct ListingCache(Mutex<Cache<Key, Listing, Entries>>);
 
 impl Default for ListingCache {
     fn default() -> ListingCache {
-        ListingCache(Mutex::new(Cache::with_weighter(LISTINGS_EXPECTED, ENTRIES_MAX, Entries)))
+        ListingCache(Mutex::new(Cache::with_weighter(ENTRIES_MAX, Entries)))
     }
 }
 

@@ -6,6 +6,7 @@ use super::settings::Settings;
 use super::{Fetched, OBJECT_BYTES_MAX, Tag};
 use crate::error::Error;
 use crate::util::panics;
+use crate::util::tls_provider::tls_provider;
 use bytes::Bytes;
 use object_store::ObjectStoreExt;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -42,7 +43,7 @@ impl S3Bucket {
         let invalid = |why: String| Error::Configuration(format!("bucket: {why}"));
         let location = Location::parse(url).map_err(invalid)?;
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = tls_provider().install_default();
         let clients = Clients::new(&location, Settings::read(credentials)?).map_err(invalid)?;
         if !clients.settings.ignored.is_empty() {
             log::warn!(

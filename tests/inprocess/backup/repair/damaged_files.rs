@@ -147,8 +147,8 @@ fn lost_packs_are_reported_and_the_next_stream_stores_them_again() {
     world.write(0, &content).unwrap();
     damage_files(&world, &[0, 1, 2], "data", Damage::Missing);
     assert_eq!(world.read(1).unwrap_err().raw_os_error(), Some(libc::EIO));
-    for replica in 0..3 {
-        let backup = &world.replicas[replica].backup;
+    for replica in &world.replicas[..3] {
+        let backup = &replica.backup;
         eventually("the loss is reported", || {
             let metrics = backup.metrics();
             !metrics.contains("keepfs_backup_lost_files 0\n")

@@ -158,9 +158,9 @@ fn a_private_ca_is_trusted_once_it_is_named() {
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let certificate = params.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap();
     let key = PrivateKeyDer::try_from(key.serialized_der().to_vec()).unwrap();
-    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(
-        rustls::crypto::ring::default_provider(),
-    ));
+    #[expect(deprecated, reason = "keepfs builds no other provider")]
+    let provider = rustls::crypto::ring::default_provider();
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(provider));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = tls.with_single_cert(vec![certificate.der().clone()], key).unwrap();
     let server = Server::start(Some(Arc::new(tls)));

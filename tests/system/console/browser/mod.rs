@@ -4,7 +4,7 @@
 //! written on `harness.mjs`.
 //!
 //! A script drives Chromium through `playwright-core`, and can use the mounts and kill and restart
-//! daemons. One browser runs at a time. Only these tests need Node.js, version 18 or later.
+//! daemons. One browser runs at a time. Only these tests need Node.js, version 26 or later.
 //!
 //! A script fails on an uncaught error in a page, a violation of the content security policy, an
 //! `alert()`, or a request to another origin. `check` in `harness.mjs` also runs `axe-core` in the
