@@ -55,12 +55,6 @@ impl CloseReports {
         queue.due = queue.due.or(earliest.max(Some(Instant::now() + DELAY)));
         self.wake.get().into_iter().for_each(|wake| _ = wake.try_send(()));
     }
-
-    /// Takes the queued closes of a file's drafts, for a caller that proposes them itself.
-    pub fn take_of_drafts(&self, ino: Ino) -> Vec<Close> {
-        let is_of_draft = |it: &mut Close| it.ino == ino && matches!(it.purpose, Purpose::Draft(_));
-        self.queue.lock().closes.extract_if(.., is_of_draft).take(WORK_IN_ONE_ENTRY_MAX).collect()
-    }
 }
 
 impl MountCore {

@@ -45,6 +45,8 @@ pub(in crate::mount) struct Draft {
     pub(super) producers: Mutex<Producers>,
     /// The draft that its script has begun by truncating the file again.
     pub(super) successor: Mutex<Option<Arc<Draft>>>,
+    /// The holds of the drafts that have been retired for this one.
+    pub retired_holds: Mutex<Vec<Purpose>>,
     pub(super) allowance: Mutex<Option<Allowance>>,
 }
 
@@ -260,6 +262,7 @@ impl Draft {
             killed_job_code: Mutex::default(),
             producers: Mutex::default(),
             successor: Mutex::default(),
+            retired_holds: Mutex::default(),
             allowance: Mutex::default(),
         }
     }

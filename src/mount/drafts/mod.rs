@@ -208,6 +208,13 @@ impl MountCore {
         let hold = progress.hold;
         drop(progress);
 
+        let mut holds = std::mem::take(&mut *draft.retired_holds.lock());
+        holds.push(hold);
+        if let Some(successor) = draft.successor.lock().as_ref() {
+            holds.retain(|it| self.has_hold(draft.handle.ino, *it));
+            successor.retired_holds.lock().extend(holds);
+        }
+
         self.report_close(draft.handle.ino, hold);
     }
 

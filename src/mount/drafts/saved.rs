@@ -44,6 +44,8 @@ impl Draft {
             waiters: _, closes: _,
             // The next write asks again.
             allowance: _,
+            // The sweep ends them.
+            retired_holds: _,
         } = self;
 
         Details {

@@ -16,7 +16,8 @@ for old in none '' 'a long line of the old log'; do
         rm -f h/d/log
         [ "$old" = none ] || printf %s "$old" >h/d/log
         serve h/d/log
-        fails_with 'busy' bash -c "echo refused >>$host/d/log"
+        # A host that learns of the draft only with its own commit gives EIO, and not EBUSY.
+        fails_with 'write error' bash -c "echo refused >>$host/d/log"
         end_service
         echo kept >>$host/d/log
         equal "$old, $host: $(xargs <o/d/log)" "$old, $host: started kept"
@@ -45,6 +46,8 @@ for round in {1..20}; do
     echo three >>o/d/log
     sh -c "echo one >h/d/new$round 2>h/d/new$round"
     echo two >>o/d/new$round
+    sh -c 'exec >h/d/log; echo one; exec >h/d/log; echo two'
+    echo three >>o/d/log
 done
 
 # A draft that is only a truncation keeps appends.

@@ -235,27 +235,18 @@ impl Mount {
 
         let is_owned = self.core.cluster.tree().ends_with_session(ino);
         if !is_new || !is_owned {
-            return self.close_predecessors(draft);
+            return self.finish_publication(draft);
         }
         let mount = Arc::clone(self);
         self.core.pending.pool.run(move || {
             mount.ephemerals.watch_named(ino, bound_to);
-            mount.close_predecessors(draft);
+            mount.finish_publication(draft);
         });
     }
 
-    /// Ends the publication after the holds of the drafts that it has retired, because other hosts
-    /// refuse appends while there is one.
-    fn close_predecessors(self: &Arc<Self>, draft: Arc<Draft>) {
-        let closes = self.core.close_reports.take_of_drafts(draft.handle.ino);
-        if closes.is_empty() {
-            return self.end_publication(&draft);
-        }
-
-        let session = draft.progress.lock().session;
-        let command = WriteCommand::Close(closes).to_command();
-        let done = move |mount: &Arc<Mount>, _| mount.end_publication(&draft);
-        self.core.submit(self, Caller::KERNEL, session, command, done);
+    fn finish_publication(self: &Arc<Self>, draft: Arc<Draft>) {
+        let published = Arc::clone(&draft);
+        self.end_holds(&draft, move |mount| mount.end_publication(&published));
     }
 
     pub(super) fn end_publication(&self, draft: &Draft) {
@@ -282,21 +273,27 @@ impl Mount {
             }
 
             match draft.failure() {
-                Some(errno) => mount.free_name(&draft, move |mount| then(mount, Err(errno))),
+                Some(errno) => mount.end_holds(&draft, move |mount| then(mount, Err(errno))),
                 None => then(&mount, Ok(())),
             }
         });
     }
 
-    /// Ends the hold of a failed draft, so that the next command finds its name and space free.
-    fn free_name(self: &Arc<Self>, draft: &Draft, then: impl FnOnce(&Arc<Mount>) + Send + 'static) {
-        let close = Close::last(draft.handle.ino, draft.progress.lock().hold);
+    /// Ends the holds that are left of a draft and of those that were retired for it. The next
+    /// command then finds their name and space free, and can append on any host.
+    fn end_holds(self: &Arc<Self>, draft: &Draft, then: impl FnOnce(&Arc<Mount>) + Send + 'static) {
+        let ino = draft.handle.ino;
+        let mut holds = draft.retired_holds.lock().clone();
+        holds.push(draft.progress.lock().hold);
+        holds.retain(|it| self.core.has_hold(ino, *it));
+
         let session = self.core.cluster.session().filter(|_| self.core.cluster.has_quorum());
-        if session.is_none() || !self.core.has_hold(close.ino, close.purpose) {
+        if session.is_none() || holds.is_empty() {
             return then(self);
         }
 
-        let command = WriteCommand::Close(vec![close]).to_command();
+        let closes = holds.into_iter().map(|it| Close::last(ino, it)).collect();
+        let command = WriteCommand::Close(closes).to_command();
         self.core.submit(self, Caller::KERNEL, session, command, |mount, _| then(mount));
     }
 
