@@ -11,7 +11,6 @@
 //! unknown outcome can be repeated. Holds also tell other hosts which files are still open.
 
 mod access;
-mod appends;
 mod create;
 mod edit;
 mod locks;

@@ -1,5 +1,6 @@
 //! FUSE operations on the data of files.
 
+mod appends;
 mod await_write;
 mod claim;
 pub(super) mod copy;

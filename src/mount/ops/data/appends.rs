@@ -1,15 +1,15 @@
 //! An append fails beside another script's draft, whose publication would erase it.
 //!
-//! No writer waits until other hosts see its hold, so this host's tree can lack the start or the end
-//! of a draft. A barrier confirms a refusal. An append that finds the draft only once it is
+//! No writer waits until other hosts see its hold, so this host's tree can lack the start or the
+//! end of a draft. A barrier confirms a refusal. An append that finds the draft only once it is
 //! committed fails with EIO, because the old version has it. If the draft is published by then, the
 //! append counts as one before it.
 
+use super::write::WriteArgs;
 use crate::mount::drafts::Draft;
 use crate::mount::handles::Handle;
 use crate::mount::kernel::errno;
 use crate::mount::kernel::write_reply::WriteReply;
-use crate::mount::ops::WriteArgs;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
 use fuser::Errno;
@@ -26,7 +26,7 @@ fn is_pending(draft: &Draft) -> bool {
 impl Mount {
     /// Returns whether a draft on any host will replace the file. This host's holds can outlast its
     /// drafts, so they do not count.
-    pub(in crate::mount) fn has_pending_draft(&self, ino: Ino) -> bool {
+    pub(super) fn has_pending_draft(&self, ino: Ino) -> bool {
         let own = self.core.last_session();
         let is_elsewhere =
             self.core.cluster.tree().drafting_sessions(ino).any(|it| Some(it) != own);
@@ -35,7 +35,7 @@ impl Mount {
     }
 
     /// Refuses an append, unless the draft that this host knows of has ended.
-    pub(in crate::mount) fn append_beside_draft(
+    pub(super) fn append_beside_draft(
         self: &Arc<Self>,
         caller: Caller,
         handle: Arc<Handle>,
