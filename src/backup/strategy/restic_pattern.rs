@@ -101,8 +101,11 @@ impl Class {
             for plain in &PLAIN {
                 let first = *range.start().max(plain.start());
                 let last = *range.end().min(plain.end());
+                // A lone `[` before a `:` would begin a named class, which restic does not have.
+                let is_range = first < last || (first, last) == ('[', '[');
+
                 glob.extend((first <= last).then_some(first));
-                glob.extend(['-', last].into_iter().filter(|_| first < last));
+                glob.extend(['-', last].into_iter().filter(|_| is_range));
             }
         }
 
