@@ -1,5 +1,6 @@
 # A mount that has never had a session is taken over. It then follows changes, and keeps its locks.
-flags=()
+# Both kinds of host serve their last contents offline, as `--cache` implies.
+flags=(-o offline=serve)
 [ "$kind" = replica ] || { flags=(--cache cache); restart "${flags[@]}"; }
 echo v1 | tee h/{conf,gone} >/dev/null
 keepfs stop h
