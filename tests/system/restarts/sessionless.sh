@@ -17,8 +17,10 @@ exec 3<h/conf
 
 : without a quorum
 stop
+: >h.log
 start_alone 3<&-
-grep 'taken over with its open files' h.log
+# Without a session to resume, the daemon waits for the guard, and takes the mount over late.
+grep 'taken over' h.log
 holds h/conf v1
 test -e h/gone -a ! -e h/new
 
