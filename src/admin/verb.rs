@@ -33,6 +33,7 @@ macro_rules! verbs {
 }
 
 verbs! {
+    BackupAbsent = "backup.absent",
     BackupAccept = "backup.accept",
     BackupCheck = "backup.check",
     BackupDelete = "backup.delete",

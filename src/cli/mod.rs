@@ -12,6 +12,7 @@
 //! * 1: failure, with a one-line message on standard error.
 //! * 2: invalid command line, or invalid settings for `serve`.
 //! * 3: the cluster refuses this replica or client permanently, and an operator must act.
+//! * 66: `backup restore` has found that no snapshot has the path.
 //! * 70: a daemon panicked.
 //!
 //! Subcommands that run a command pass on its exit code. They also use 75 (lock busy), 76 (lock

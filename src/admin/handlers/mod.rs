@@ -110,6 +110,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::MemberReplace => return member::replace(request).map(with_body),
         Verb::TreeRestore => return tree::restore(request).map(with_body),
         Verb::TreeSave => return tree::save(request).map(with_body),
+        Verb::BackupAbsent => snapshots::is_absent(request),
         Verb::BackupAccept => backup::accept(request),
         Verb::BackupCheck => backup::check(request),
         Verb::BackupDelete => snapshots::delete(request),
@@ -191,7 +192,8 @@ fn authorize(
             let host = backup::NodeFilter::of(request)?;
             decide(host.as_deref().map_or(Action::Inspect, Action::InspectNode))
         }
-        Verb::BackupDiff
+        Verb::BackupAbsent
+        | Verb::BackupDiff
         | Verb::BackupFind
         | Verb::BackupRead
         | Verb::BackupSelect

@@ -91,6 +91,11 @@ pub fn select(request: &AdminRequest<'_>) -> Result<(Value, BodyWriter), AdminEr
     Ok((to_json(header)?, body))
 }
 
+/// Returns whether the target's path is known to be in none of the selected snapshots.
+pub fn is_absent(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    to_json(request.backup.is_absent(&target(request)?)?)
+}
+
 /// Marks a snapshot for deletion, or takes that back.
 pub fn forget(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let ForgetArguments { mode } = request.arguments()?;

@@ -15,6 +15,7 @@
 //!
 //! `diff` and `find` compare trees in the daemon, and send only the differences.
 
+mod absence;
 mod compare;
 mod coverage;
 pub(crate) mod delivered_names;

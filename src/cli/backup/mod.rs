@@ -282,7 +282,7 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Delete(what) => forget::delete(&daemon, what, args.json).map(|()| true)?,
         BackupCommand::Pause { node } => set_paused(&daemon, node, true, args.json)?,
         BackupCommand::Resume { node } => set_paused(&daemon, node, false, args.json)?,
-        BackupCommand::Restore(what) => restore::run(&daemon, what, args.json)?,
+        BackupCommand::Restore(what) => return restore::run(&daemon, what, args.json),
         BackupCommand::Schedule(what) => schedule::run(&daemon, &args.site, what, args.json)?,
         BackupCommand::Store(_) => unreachable!("it needs no daemon"),
         BackupCommand::Run { node, what, allow_other_host } => {

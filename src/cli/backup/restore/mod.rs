@@ -16,12 +16,16 @@ use crate::error::Error;
 use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::geteuid;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use summary::{Actions, Summary};
+
+/// The exit code if no selected snapshot has PATH. This is `EX_NOINPUT` of sysexits.h.
+const EXIT_ABSENT: u8 = 66;
 
 /// Restore files from a backup.
 ///
@@ -48,7 +52,11 @@ Examples:
   keepfs backup restore web1:/srv/app --in-place --overwrite if-changed --dry-run
   keepfs backup restore web1:/srv/app --in-place --delete
   keepfs backup restore db1 - | psql app
-  keepfs backup restore db1:roles - | psql postgres")]
+  keepfs backup restore db1:roles - | psql postgres
+
+Exit codes: 0 everything is restored; 66 the selected snapshots were all read, and none has /PATH;
+1 any other failure, also if only a suspect or bad snapshot has /PATH, if there is no snapshot, or
+if the daemon has no quorum to confirm that it knows every snapshot.")]
 pub struct Args {
     /// Source of the restore: NODE[@SNAPSHOT][:PATH].
     #[arg(value_parser = names::target)]
@@ -93,6 +101,10 @@ pub struct Args {
 }
 
 impl Args {
+    fn is_to_stdout(&self) -> bool {
+        self.dest.as_deref() == Some(Path::new("-"))
+    }
+
     fn has_patterns(&self) -> bool {
         !self.include.is_empty() || !self.exclude.is_empty()
     }
@@ -118,8 +130,8 @@ impl Args {
         RestoreFilter { include: self.include.clone(), exclude: self.exclude.clone() }
     }
 
-    /// Asks the daemon for the frames of the target.
-    fn request(&self, daemon: &Daemon, output: Output) -> Result<(ReadHeader, impl Read), Error> {
+    /// Returns the request for the frames of the target.
+    fn request(&self, output: Output) -> Result<(Verb, Value), Error> {
         // Only root restores owners.
         let has_owners = output == Output::Tree && geteuid().is_root();
         if self.owners_by_name && !has_owners {
@@ -135,7 +147,7 @@ impl Args {
             let details = (output == Output::Tree).then_some(Wanted::InPlace);
             let arguments =
                 json!({"target": target, "output": output, "details": details, "holes": holes});
-            return daemon.request_stream(Verb::BackupRead, arguments);
+            return Ok((Verb::BackupRead, arguments));
         }
         if output == Output::File {
             let why = "--include, --exclude, --in-place and --dry-run need a path as DEST, not `-`";
@@ -145,19 +157,52 @@ impl Args {
             "target": target, "filter": self.filter(), "with_data": !self.dry_run, "details": details,
             "holes": holes,
         });
-        daemon.request_stream(Verb::BackupSelect, arguments)
+        Ok((Verb::BackupSelect, arguments))
+    }
+
+    /// Asks the daemon whether no snapshot has PATH. Returns `None` if there is no PATH, or if the
+    /// daemon cannot tell, as one of 0.1.9 cannot.
+    fn is_absent(&self, daemon: &Daemon) -> Option<bool> {
+        let arguments = self.target.contains(":/").then(|| json!({"target": self.target}))?;
+        daemon.request_stream(Verb::BackupAbsent, arguments).map(|(is_absent, _)| is_absent).ok()
     }
 }
 
-/// Restores the target and returns whether it was restored completely.
-pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
-    let to_stdout = args.dest.as_deref() == Some(Path::new("-"));
-    let output = if to_stdout { Output::File } else { Output::Tree };
-    let (header, mut body) = args.request(daemon, output)?;
+/// Restores the target, and returns the exit code.
+pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<ExitCode, Error> {
+    let output = if args.is_to_stdout() { Output::File } else { Output::Tree };
+    let (verb, arguments) = args.request(output)?;
+
+    let (header, body) = match daemon.request_stream(verb, arguments.clone()) {
+        Ok(reply) => reply,
+        Err(error) => match args.is_absent(daemon) {
+            Some(true) => {
+                print_error(error);
+                return Ok(ExitCode::from(EXIT_ABSENT));
+            }
+            // The daemon has caught up to answer, and may now know a snapshot with the path.
+            Some(false) => daemon.request_stream(verb, arguments)?,
+            None => return Err(error),
+        },
+    };
+
+    let is_complete = restore(daemon, args, &header, body, json)?;
+    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Writes the frames in `body` to DEST, and returns whether they were restored completely.
+fn restore(
+    daemon: &Daemon,
+    args: &Args,
+    header: &ReadHeader,
+    mut body: impl Read,
+    json: bool,
+) -> Result<bool, Error> {
+    let to_stdout = args.is_to_stdout();
     if let Some(problem) = header.manifest.complaint() {
         print_error(format!("{} is {problem}", header.snapshot));
     }
-    report_skipped(&header);
+    report_skipped(header);
     let RestoreFilter { include, exclude } = &header.unmatched;
     for pattern in include.iter().chain(exclude) {
         print_error(format!("the pattern {pattern} matches nothing in the snapshot"));
@@ -177,7 +222,7 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
         }
     };
     if to_stdout {
-        let result = write_to_stdout(&header, &mut body, &bar);
+        let result = write_to_stdout(header, &mut body, &bar);
         bar.finish_and_clear();
         return Ok(result? && header.provenance.is_complete());
     }
@@ -185,7 +230,7 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     let progress = |more| bar.inc(more);
     let digest = is_stream.then_some(header.manifest.sha256);
     let options = RestoreOptions { verifies: args.verify, digest, progress: &progress };
-    let result = write_to_disk(daemon, args, &header, &mut body, &options);
+    let result = write_to_disk(daemon, args, header, &mut body, &options);
     bar.finish_and_clear();
 
     let summary = result?;

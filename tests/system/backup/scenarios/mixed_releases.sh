@@ -32,6 +32,14 @@ for pair in "${pairs[@]}"; do
     done
 done
 
+: only this build on both sides has an exit code for an absent path
+codes=
+for pair in "${pairs[@]}"; do
+    fails_with 'no complete snapshot of of-h has' mixed restore "of-h:$work/src/none" back
+    mixed restore "of-h:$work/src/none" back 2>/dev/null || codes+=" $?"
+done
+equal "$codes" ' 66 1 1'
+
 : the reports are the same
 # A late copy can still change a row, and the tree's own node can appear at any time.
 lists_alike() { [ "$(mixed list $1 --json)" = "$("$release" backup --at o.data list $1 --json)" ]; }

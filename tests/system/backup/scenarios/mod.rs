@@ -41,6 +41,12 @@ fn a_restore_finds_links_volumes_and_times() {
     run("observer", "restores");
 }
 
+/// B14
+#[test]
+fn only_a_path_that_is_known_to_be_absent_exits_with_66() {
+    run("replica", "absent_paths");
+}
+
 #[test]
 fn a_command_stays_whole() {
     run("observer", "whole_commands");

@@ -36,6 +36,7 @@ const EXIT_CODES: &str = "\
 | 2 | The command line cannot be parsed, or the settings are invalid |
 | 3 | The cluster refuses this host permanently, or has lost changes that this observer has seen |
 | 32 | `mount -t keepfs` failed |
+| 66 | No selected snapshot has the path (`backup restore`) |
 | 70 | A daemon panicked |
 | 75 | The lock is held (`lock`), or the timeout expired (`wait`) |
 | 76 | A job lost its lock, or the host that ran it died (`once`) |
