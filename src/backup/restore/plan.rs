@@ -70,6 +70,14 @@ impl Provenance {
         !self.skipped.iter().any(|skipped| skipped.unreadable)
     }
 
+    /// Returns why a restore fails if it leaves out files of its night.
+    pub fn omission(&self) -> Option<&'static str> {
+        self.skipped.iter().any(Skipped::has_omitted_files).then_some(
+            "the restore lacks files that were stored in the same night: to get them, restore each \
+             skipped snapshot by its name, as NODE@SNAPSHOT",
+        )
+    }
+
     /// Drops the reports on the gaps that the result does not include. If there may be more gaps
     /// than it names, all stay.
     pub fn retain_gaps(&mut self, is_included: impl Fn(&Path) -> bool) {
@@ -149,7 +157,7 @@ impl TargetOpener {
             None => None,
         };
 
-        provenance.skipped.sort_by_key(|skipped| !skipped.unreadable);
+        provenance.skipped.sort_by_key(|it| (!it.unreadable, !it.has_omitted_files()));
         provenance.more_skipped = provenance.skipped.len().saturating_sub(SKIPPED_MAX);
         provenance.skipped.truncate(SKIPPED_MAX);
         let Source { name, manifest, .. } = sources.swap_remove(0);

@@ -39,6 +39,12 @@ impl Skipped {
             ..Skipped::new(snapshot, format!("it cannot be read: {error}"))
         }
     }
+
+    /// Returns whether it is a good part of the restored night, with files that the restore lacks.
+    /// The reason decides, because a daemon of 0.1.9 sends nothing else.
+    pub(super) fn has_omitted_files(&self) -> bool {
+        [CONTINUED, REPLACED].contains(&self.why.as_str())
+    }
 }
 
 /// A snapshot that has the target.

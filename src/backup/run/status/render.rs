@@ -135,7 +135,7 @@ pub fn restore_report(
 /// Returns why a restore that has ended is incomplete, if it is.
 pub(crate) fn restore_problem(provenance: &Provenance, restored: &Restored) -> Option<String> {
     match restored.problem() {
-        None if provenance.is_complete() => None,
+        None if provenance.is_complete() => provenance.omission().map(str::to_owned),
         None if provenance.skipped.iter().any(|it| it.gap.is_some()) => {
             Some("a file was busy or unreadable during its backup".into())
         }

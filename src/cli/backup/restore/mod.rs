@@ -187,7 +187,9 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<ExitCode, Error> 
     };
 
     let is_complete = restore(daemon, args, &header, body, json)?;
-    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let omission = header.provenance.omission();
+    omission.inspect(|it| print_error(it));
+    Ok(if is_complete && omission.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Writes the frames in `body` to DEST, and returns whether they were restored completely.
