@@ -223,12 +223,20 @@ pub(crate) const SPOOLED_PER_HOST_MAX: usize = 1024;
 pub(crate) const SPOOL_THREADS_MAX: usize = 32;
 /// The most background jobs of a failed `keepfs backup store` whose later files are suspect.
 pub(crate) const STORE_LEFTOVERS_MAX: usize = 16;
-/// The most files of a `backup` directory that the manifest of its snapshot lists.
+/// The most names in and below one `backup` directory. Exceeding it fails with ENOSPC.
+pub(crate) const DIRECTORY_NAMES_MAX: usize = 200_000;
+/// The most bytes of names, link targets and xattrs that a replica takes for their snapshot.
+pub(crate) const DIRECTORY_LISTING_BYTES_MAX: usize = 512 << 20;
+/// The most open failures of a `backup` directory that a manifest records, and the most names of
+/// each. The oldest failure gives way.
+pub(crate) const OPEN_FAILURES_MAX: usize = 8;
+pub(crate) const FAILED_NAMES_MAX: usize = 64;
+/// The most files of a `backup` directory that release 0.1.9 lists in a manifest.
 pub(crate) const DELIVERY_NAMES_MAX: usize = 256;
 /// That list is within this many bytes from the start of the archive.
 pub(crate) const DELIVERY_LIST_BYTES_MAX: usize = 32 << 10;
-/// The most snapshots of a node among which the gate and the status compare deliveries.
-pub(crate) const DELIVERIES_COMPARED_MAX: usize = 500;
+/// The most snapshots of a node that the status searches for facts of its `backup` directory.
+pub(crate) const DIRECTORY_SNAPSHOTS_READ_MAX: usize = 500;
 
 /// The size of a pack in a backup repository, in bytes. It is fixed because several packs are in
 /// memory while a stream is written; restic's default grows with the repository.

@@ -2,18 +2,22 @@
 //! requests made through control files.
 
 use super::Backup;
+use super::access::Caller;
 use super::ingest::acceptance;
+use super::ingest::directory::NewDirectory;
 use super::ingest::sink::Origin;
-use super::ingest::writer::Writer;
+use super::ingest::writer::{Standing, Writer};
 use super::model::manifest::{Manifest, State};
 use super::model::stored_text::Marker;
 use super::run::status::gauges::HealthGauges;
 use super::run::{ReplyDone, RunReply, as_errno};
 use super::strategy::{StorageOptions, fault_in};
+use crate::backup_api::directory::{DirectoryListing, DirectoryOutcome};
 use crate::backup_api::streams::{RESTORE, StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::cluster::Cluster;
 use crate::cluster::metrics::MetricSource;
-use crate::tree::Tree;
-use std::io;
+use crate::tree::{Ino, Tree};
+use std::io::{self, Read};
 use std::time::Duration;
 
 /// The delay between attempts to mark a snapshot as suspect.
@@ -32,6 +36,36 @@ impl Backup {
         let mut form = self.form(node);
         form.expands |= origin == Origin::Directory;
         self.ingest.begin_for(writer, node, origin, form, self.expires_streams(node))
+    }
+
+    /// Returns the caller of an RPC as the writer of a snapshot of `node`.
+    pub(super) fn writer_of(&self, cluster: &dyn Cluster, caller: &Caller, node: &str) -> Writer {
+        let Some(observer) = caller.observer() else {
+            return Writer::entitled(&caller.name);
+        };
+        let mut tasks = self.runs.iter().flat_map(|runs| runs.tasks_of(node));
+        let node_has_tasks = tasks.any(|task| !task.is_of_streams());
+
+        let tree = cluster.tree();
+        let directory = tree.lookup(Ino::BACKUP_NODE, node.as_bytes());
+        let standing = match directory.is_ok_and(|it| tree.manages_node(observer, it)) {
+            true => Standing::Entitled,
+            false => Standing::Other { node_has_tasks },
+        };
+        Writer::of_observer(&tree, observer, standing)
+    }
+
+    pub(super) fn store_directory_for(
+        &self,
+        writer: Writer,
+        node: &str,
+        listing: &DirectoryListing,
+        data: &mut dyn Read,
+    ) -> io::Result<DirectoryOutcome> {
+        let form = self.form(node);
+        let guards_size = self.expires_streams(node);
+        self.ingest
+            .store_directory(&NewDirectory { node, writer, form, guards_size, listing }, data)
     }
 
     /// Starts a stream from a client that has the node's login. It is one writer, through whichever
@@ -69,8 +103,13 @@ impl StreamStore for Backup {
         self.begin_stream(name, Origin::Writer, Writer::entitled(&self.peers.me().name))
     }
 
-    fn begin_directory(&self, name: &str) -> io::Result<Box<dyn StreamSink>> {
-        self.begin_stream(name, Origin::Directory, Writer::entitled(&self.peers.me().name))
+    fn store_directory(
+        &self,
+        name: &str,
+        listing: &DirectoryListing,
+        data: &mut dyn Read,
+    ) -> io::Result<DirectoryOutcome> {
+        self.store_directory_for(Writer::entitled(&self.peers.me().name), name, listing, data)
     }
 
     fn check(&self, path: &str, text: &[u8], done: StreamDone<()>) {

@@ -1,10 +1,11 @@
-//! The list of the files in one *delivery*: a snapshot of a `backup` directory.
+//! The list of the files in one *delivery*: a snapshot that a release up to 0.1.9 has made of a
+//! `backup` directory. This format is frozen.
 //!
-//! The mount makes the list and sends it as a comment at the start of the archive, which tar
-//! ignores. The manifest keeps it. Names are hashed, which bounds their size.
+//! A mount of 0.1.9 sends the list as a comment at the start of its archive, and the manifest keeps
+//! it. Names are hashed, which bounds their size.
 
-use super::tar_header::PaxRecord;
 use crate::limits::DELIVERY_NAMES_MAX;
+use bincode::{Decode, Encode};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -19,13 +20,13 @@ const COMMENT_PREFIX: &str = "keepfs files ";
 const CONTINUED_DIVISOR: u64 = 10;
 /// A command line may have a password, so each guess at it must be slow.
 const COMMAND_HASH_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
-const DAYS_AND_MONTHS: &str = "monday tuesday wednesday thursday friday saturday sunday january \
-    february march april may june july august september october november december";
 
 /// The hash of one or more paths.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode,
+)]
 #[serde(into = "String", try_from = "String")]
-pub(crate) struct NameHash(u64);
+pub struct NameHash(u64);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DeliveredFiles {
@@ -48,8 +49,10 @@ pub(crate) struct DeliveredFiles {
 }
 
 /// The hash of a command line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct CommandHash(NameHash);
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode,
+)]
+pub struct CommandHash(NameHash);
 
 impl CommandHash {
     pub fn of(node: &str, command: &[OsString]) -> CommandHash {
@@ -75,6 +78,7 @@ pub(crate) struct DeliveredFile {
     pub is_appended: bool,
 }
 
+#[cfg(test)]
 impl DeliveredFile {
     pub fn new(path: &[u8], bytes: u64, is_appended: bool) -> DeliveredFile {
         DeliveredFile { name: NameHash::of(path), bytes, is_appended }
@@ -82,22 +86,21 @@ impl DeliveredFile {
 }
 
 impl DeliveredFiles {
-    pub fn new(mut files: Vec<DeliveredFile>, undated: NameHash) -> DeliveredFiles {
+    #[cfg(test)]
+    pub fn new(mut files: Vec<DeliveredFile>) -> DeliveredFiles {
         let count = files.len();
         let bytes = files.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
-        let names = NameHash::of_all(files.iter().map(|it| it.name).collect());
 
         files.sort_by_key(|it| it.name);
+        let hashes = Vec::from_iter(files.iter().flat_map(|it| it.name.0.to_be_bytes()));
+        let names = NameHash::of(&hashes);
+        let undated = names;
+
         let others = files.split_off(count.min(DELIVERY_NAMES_MAX));
         let appended = others.iter().filter(|it| it.is_appended).map(|it| it.name);
         let more_appended = appended.take(DELIVERY_NAMES_MAX).collect();
 
         DeliveredFiles { count, bytes, names, undated, listed: files, more_appended, command: None }
-    }
-
-    pub fn to_comment(&self) -> PaxRecord {
-        let json = serde_json::to_string(self).expect("a list of files is plain data");
-        (COMMENT_KEY.to_owned(), format!("{COMMENT_PREFIX}{json}").into_bytes())
     }
 
     /// Reads the list from the first bytes of an archive. Returns `None` if it has no valid one.
@@ -125,11 +128,6 @@ impl DeliveredFiles {
 
     pub fn lists_all(&self) -> bool {
         self.listed.len() == self.count
-    }
-
-    /// Returns whether all files were opened to append, as a log is.
-    pub fn are_appended(&self) -> bool {
-        self.listed.iter().all(|it| it.is_appended)
     }
 }
 
@@ -185,16 +183,6 @@ impl SeenNames {
             && total(files, |it| self.continues(it)) <= files.bytes / CONTINUED_DIVISOR
     }
 
-    /// Returns the size of those `files` that they are not known to replace.
-    pub fn other_bytes(&self, files: &DeliveredFiles) -> u64 {
-        match self.contain(files) {
-            true => total(files, |it| self.continues(it)),
-            false => {
-                files.bytes.saturating_sub(total(files, |it| self.replaced.contains(&it.name)))
-            }
-        }
-    }
-
     /// Returns whether they have only later parts of `file`.
     pub fn continues(&self, file: &DeliveredFile) -> bool {
         self.appended.contains(&file.name) && !self.replaced.contains(&file.name)
@@ -211,28 +199,6 @@ impl NameHash {
         let digest = Sha256::digest(bytes);
         NameHash(u64::from_be_bytes(std::array::from_fn(|at| digest[at])))
     }
-
-    fn of_all(mut all: Vec<NameHash>) -> NameHash {
-        all.sort();
-        NameHash::of(&Vec::from_iter(all.into_iter().flat_map(|it| it.0.to_be_bytes())))
-    }
-
-    /// Hashes `paths` without the words that can be part of a date.
-    pub fn undated<'a>(paths: impl IntoIterator<Item = &'a [u8]>) -> NameHash {
-        let class = |byte: &u8| (byte.is_ascii_digit(), byte.is_ascii_alphabetic());
-        let of_path = |path: &[u8]| {
-            let words = path.chunk_by(|one, next| class(one) == class(next));
-            NameHash::of(&Vec::from_iter(words.filter(|it| !is_of_date(it)).flatten().copied()))
-        };
-
-        NameHash::of_all(paths.into_iter().map(of_path).collect())
-    }
-}
-
-/// Returns whether `word` has two or more digits, or names a day or a month.
-fn is_of_date(word: &[u8]) -> bool {
-    let mut names = DAYS_AND_MONTHS.split(' ').flat_map(|name| [name, &name[..3]]);
-    matches!(word, [b'0'..=b'9', _, ..]) || names.any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 impl From<NameHash> for String {
@@ -276,17 +242,7 @@ mod tests {
     fn files(names: impl IntoIterator<Item = impl ToString>) -> DeliveredFiles {
         let file = |name: String| DeliveredFile::new(name.as_bytes(), u64::MAX, false);
         let all = names.into_iter().map(|it| file(it.to_string())).collect();
-        DeliveredFiles::new(all, NameHash::undated([]))
-    }
-
-    #[test]
-    fn long_numbers_days_and_months_are_taken_for_dates() {
-        let undated = |paths: &str| NameHash::undated(paths.split(' ').map(str::as_bytes));
-        assert_eq!(undated("2031-12/db1.31 www"), undated("www 2032-01/db1.01"));
-        assert_eq!(undated("db-Sunday-31Jan.gz"), undated("db-mon-01February.gz"));
-        assert_ne!(undated("db-monitor"), undated("db-sunset"));
-        assert_ne!(undated("db1.31"), undated("db2.31"));
-        assert_ne!(undated("db.30 db.31"), undated("db.31"));
+        DeliveredFiles::new(all)
     }
 
     #[test]
@@ -315,11 +271,11 @@ mod tests {
     #[test]
     fn the_longest_list_is_read_from_the_start_of_an_archive() {
         let log = |number: u32| DeliveredFile::new(&number.to_be_bytes(), u64::MAX, true);
-        let mut all = DeliveredFiles::new((0..9000).map(log).collect(), NameHash::undated([]));
+        let mut all = DeliveredFiles::new((0..9000).map(log).collect());
         all.command = Some(CommandHash::for_test("dump"));
-        let (key, value) = all.to_comment();
+        let value = format!("{COMMENT_PREFIX}{}", serde_json::to_string(&all).unwrap());
         let mut builder = tar::Builder::new(Vec::new());
-        builder.append_pax_extensions([(&*key, &*value)]).unwrap();
+        builder.append_pax_extensions([(COMMENT_KEY, value.as_bytes())]).unwrap();
 
         let archive = builder.into_inner().unwrap();
         assert!(archive.len() <= crate::limits::DELIVERY_LIST_BYTES_MAX);

@@ -3,7 +3,8 @@
 
 pub(crate) mod backup_files;
 pub(crate) mod backups;
-pub(crate) mod delivered_files;
+pub mod delivered_files;
+pub mod directory;
 pub mod snapshots;
 pub mod streams;
 pub(crate) mod tar_header;

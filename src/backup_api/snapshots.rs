@@ -96,6 +96,10 @@ pub struct SnapshotSummary {
     pub stream: Option<u64>,
     /// Whether the snapshot contains files that can be browsed.
     pub has_files: bool,
+    /// Whether it is of the node's `backup` directory.
+    pub is_directory: bool,
+    /// Where it has the versions of that directory's files that are not among its own.
+    pub aside: Option<DirectoryId>,
 }
 
 /// The content hash of a directory in a repository. Identical directories share it across

@@ -1,8 +1,9 @@
 //! The interface between the mount and the backup service for backup streams and control files.
 
+use super::directory::{DirectoryListing, DirectoryOutcome};
 use crate::tree::Tree;
 use bincode::{Decode, Encode};
-use std::io;
+use std::io::{self, Read};
 use std::process::ExitStatus;
 
 /// The control files in a backup node's directory. Writing to one requests an operation.
@@ -10,7 +11,7 @@ pub const ORDERS: [&str; 7] = ["run", "prune", "hold", "verify", "drill", RESTOR
 /// The control file that restores files onto the host. Only users who could write those files
 /// themselves may use it.
 pub const RESTORE: &str = "restore";
-/// The control file that stores the files staged in a `backup` directory. The mount handles it
+/// The control file that takes a snapshot of a `backup` directory. The mount handles it
 /// itself.
 pub const COMMIT: &str = "commit";
 
@@ -43,9 +44,14 @@ pub fn describe_failure(status: ExitStatus) -> String {
 pub trait StreamStore: Send + Sync {
     /// Starts a new stream for the backup node `name`. Fails with EBUSY if one is in progress.
     fn begin(&self, name: &str) -> io::Result<Box<dyn StreamSink>>;
-    /// Like [`StreamStore::begin`], for a tar archive of the files staged in a `backup` directory.
-    /// The snapshot consists of those files rather than of the archive.
-    fn begin_directory(&self, _name: &str) -> io::Result<Box<dyn StreamSink>> {
+    /// Stores a `backup` directory as one snapshot. `data` has the contents of the files that
+    /// follow the listing. Blocks until the snapshot is replicated and recorded.
+    fn store_directory(
+        &self,
+        _name: &str,
+        _listing: &DirectoryListing,
+        _data: &mut dyn Read,
+    ) -> io::Result<DirectoryOutcome> {
         Err(io::Error::from_raw_os_error(libc::ENOTSUP))
     }
     /// Opens the newest snapshot, from the local copy or a peer's. Fails with ENODATA if there is

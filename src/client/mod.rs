@@ -183,7 +183,7 @@ impl Files {
                 "it is a backup stream; print it with `keepfs backup restore NODE -`",
             ));
         }
-        tree.read(ino, 0, usize::MAX).map_err(refused)
+        tree.read_unmarked(ino, 0, usize::MAX).map_err(refused)
     }
 
     /// Returns a directory's entries, sorted by name, or in queue order for a lock directory.

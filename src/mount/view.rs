@@ -17,7 +17,7 @@ pub struct View {
     pub root: Ino,
     /// The path that led to the subtree when it was mounted.
     pub subtree: Option<String>,
-    /// Files whose data is on the local disk. The tree has them as empty.
+    /// Files whose data is on the local disk or in snapshots. The tree has them as empty.
     pub spooled: Spool,
     /// See [`Options::direct_io`].
     pub direct_io: bool,
@@ -62,12 +62,9 @@ impl View {
 
     /// Applies `uid=`, `gid=`, `umask=` and the size of a spooled file. The kernel checks
     /// permissions against the result.
-    pub fn effective(&self, attributes: Attributes) -> Attributes {
-        let spooled = (attributes.size == 0).then(|| self.spooled.get(attributes.ino)).flatten();
-        let spooled = spooled.map(|file| file.size());
+    pub fn effective(&self, mut attributes: Attributes) -> Attributes {
+        self.spooled.show(&mut attributes);
         Attributes {
-            size: spooled.unwrap_or(attributes.size),
-            stored: spooled.unwrap_or(attributes.stored),
             uid: self.uid.unwrap_or(attributes.uid),
             gid: self.gid.unwrap_or(attributes.gid),
             mode: self.umask.map_or(attributes.mode, |umask| 0o777 & !umask),

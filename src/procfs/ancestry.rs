@@ -8,23 +8,6 @@ use super::programs::Trait;
 /// The most ancestors that are inspected.
 const DEPTH_MAX: usize = 64;
 
-/// Returns a thread's process and those of the script that runs it, or none if it is hidden.
-///
-/// A script ends with its process group, except at a wrapper such as `sudo`.
-pub(crate) fn script_of(thread: u32) -> Vec<u32> {
-    let mut script: Vec<Member> = Vec::new();
-    for parent in Member::lineage(thread) {
-        let is_caller = script.last().is_none_or(|child| {
-            parent.group == child.group || child.is(Trait::Regrouper) || parent.is(Trait::Wrapper)
-        });
-        if !is_caller {
-            break;
-        }
-        script.push(parent);
-    }
-    script.into_iter().map(|it| it.id).collect()
-}
-
 /// A process, with its place among the others.
 #[derive(Clone)]
 pub(crate) struct Member {

@@ -50,6 +50,7 @@ mod access;
 mod access_tests;
 mod apply;
 mod codec;
+mod data_mark;
 mod deferred;
 mod digest;
 pub mod entry;
@@ -87,6 +88,8 @@ pub(crate) use access::permission::Permission;
 pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]
 pub(crate) use access_tests::backup_nodes as backup_node_tests;
+pub use data_mark::StoredData;
+pub(crate) use data_mark::{DATA_XATTR, DataMark, FileVersion, MarkedSize};
 pub(crate) use inode::content::Content;
 pub(crate) use inode::content::extents::Data;
 pub use inode::set_id::{SET_ID, set_id_lost};

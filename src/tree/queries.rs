@@ -54,6 +54,19 @@ impl Tree {
         directory.into_iter().flat_map(|it| it.entries.after(0)).map(|(_, entry)| entry.ino)
     }
 
+    /// Returns the names and inodes of a directory's entries, in no particular order.
+    pub(crate) fn entries(&self, directory: Ino) -> impl Iterator<Item = (&[u8], Ino)> {
+        let directory = self.inodes.get(directory).and_then(|inode| inode.directory());
+        let entries = directory.into_iter().flat_map(|it| it.entries.after(0));
+        entries.map(|(_, entry)| (entry.name.as_bytes(), entry.ino))
+    }
+
+    /// Returns the names and values of the stored xattrs.
+    pub(crate) fn xattr_entries(&self, ino: Ino) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let ext = self.inodes.get(ino).and_then(|inode| inode.ext.as_deref());
+        ext.into_iter().flat_map(|it| it.xattrs.iter()).map(|(name, value)| (&name[..], &value[..]))
+    }
+
     /// Returns the directories whose mode, owner or xattrs the last entry has changed.
     pub(crate) fn access_changes(&self) -> &[Ino] {
         &self.access_changes

@@ -123,6 +123,8 @@ pub struct Attributes {
     /// The session that owns an ephemeral entry or ticket; otherwise [`SessionId::NONE`].
     pub owner: SessionId,
     pub role: Role,
+    /// For a file of a `backup` directory, whose `size` is 0.
+    pub(crate) marked_size: Option<super::MarkedSize>,
 }
 
 impl Attributes {

@@ -303,7 +303,14 @@ impl StreamSource for EmptyStream {
 impl SnapshotStore for SlowStore {
     fn describe(&self, manifest: &[u8]) -> Option<SnapshotSummary> {
         let name = directory_name(std::str::from_utf8(manifest).ok()?, "full");
-        Some(SnapshotSummary { name, is_complete: true, stream: None, has_files: true })
+        Some(SnapshotSummary {
+            name,
+            is_complete: true,
+            stream: None,
+            has_files: true,
+            is_directory: false,
+            aside: None,
+        })
     }
 
     fn listed(&self, _: &Snapshot, _: Option<&DirectoryId>) -> Option<Listing> {

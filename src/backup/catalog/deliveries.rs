@@ -1,19 +1,8 @@
-//! Reads the deliveries of a node: the snapshots of its `backup` directory.
+//! Reads the deliveries of a node: what releases up to 0.1.9 have stored of its `backup` directory.
 
 use super::Catalog;
 use crate::backup::model::delivery::Delivery;
 use crate::error::Error;
-use crate::limits::DELIVERIES_COMPARED_MAX;
-
-/// Returns the deliveries among a node's newest snapshots, newest first. Leaves out those that are
-/// unreadable, forgotten or an outsider's.
-pub(crate) fn recent(catalog: &dyn Catalog, node: &str) -> Result<Vec<Delivery>, Error> {
-    let names = catalog.shared_snapshots(node)?;
-    let read = |name: &String| Delivery::from_json(&catalog.manifest(node, name).ok()?);
-
-    let all = names.iter().rev().take(DELIVERIES_COMPARED_MAX).filter_map(read);
-    Ok(all.filter(|it| !it.manifest.is_forgotten() && !it.manifest.is_outsider()).collect())
-}
 
 /// Returns the snapshot `newest` and the deliveries that are near it and earlier, newest first.
 /// Returns none if it is no whole delivery.

@@ -6,6 +6,7 @@
 mod access;
 mod copy_policy;
 pub(crate) mod deliveries;
+pub(crate) mod directories;
 mod errors;
 mod import;
 mod latest_stream;

@@ -4,8 +4,8 @@
 //! repository must fail only its own operations, not the replica.
 
 use super::{
-    Archived, ArchivedFiles, Engine, ExternalSnapshot, Label, PrunePlan, Selection, SnapshotReader,
-    StreamReader, WriteObserver,
+    Archived, ArchivedDirectory, ArchivedFiles, DirectorySource, Engine, ExternalSnapshot, Label,
+    PrunePlan, Selection, SnapshotReader, StreamReader, WriteObserver,
 };
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::model::credentials::{Credentials, KeyFile};
@@ -15,6 +15,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::repository::Repository;
 use crate::backup::store::ledger::FileKey;
 use crate::error::Error;
+use crate::tree::StoredData;
 use crate::util::panics;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -53,6 +54,16 @@ impl Engine for CatchPanics {
         observer: Arc<dyn WriteObserver>,
     ) -> Result<Archived, Error> {
         catch_panic(|| self.0.archive(repository, stream, label, observer))
+    }
+
+    fn archive_directory(
+        &self,
+        repository: &Arc<Repository>,
+        source: DirectorySource<'_>,
+        label: &Label,
+        observer: Arc<dyn WriteObserver>,
+    ) -> Result<Result<ArchivedDirectory, Vec<StoredData>>, Error> {
+        catch_panic(|| self.0.archive_directory(repository, source, label, observer))
     }
 
     fn archive_files(

@@ -14,7 +14,9 @@ use super::model::progress::ProgressTracker;
 use super::repository::Repository;
 use super::store::ledger::FileKey;
 use super::strategy::StorageOptions;
+use crate::backup_api::directory::DirectoryListing;
 use crate::error::Error;
+use crate::tree::StoredData;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::PathBuf;
@@ -52,6 +54,30 @@ pub struct Label {
 /// The directory, next to the stream in its snapshot, that holds the members of an expanded
 /// archive.
 pub const FILES: &str = "files";
+/// The directory next to [`FILES`] with [`DirectoryListing::aside`], and with the listing's remarks
+/// as JSON in [`REMARKS`].
+pub const ASIDE: &str = "aside";
+pub const REMARKS: &str = "remarks";
+
+/// A `backup` directory to store.
+pub struct DirectorySource<'a> {
+    pub listing: &'a DirectoryListing,
+    /// The contents of the files that follow the listing.
+    pub data: &'a mut dyn Read,
+    /// The snapshots in which to look for the other files.
+    pub parents: &'a [FileId],
+}
+
+/// A backup of a `backup` directory whose snapshot file is not stored yet.
+pub struct ArchivedDirectory {
+    pub archived: Archived,
+    /// The id of the root tree blob.
+    pub tree: FileId,
+    /// The id of the tree of [`ASIDE`].
+    pub aside: Option<FileId>,
+    /// The names of the data that has followed the listing, in order.
+    pub new_data: Vec<StoredData>,
+}
 
 /// The result of expanding a stream that is an archive.
 #[derive(Clone, Debug, Default)]
@@ -159,6 +185,18 @@ pub trait Engine: Send + Sync {
         label: &Label,
         observer: Arc<dyn WriteObserver>,
     ) -> Result<Archived, Error>;
+
+    /// Stores a `backup` directory. If the repository lacks data that the listing takes for stored,
+    /// it reads and writes nothing, and returns the names of that data.
+    fn archive_directory(
+        &self,
+        _repository: &Arc<Repository>,
+        _source: DirectorySource<'_>,
+        _label: &Label,
+        _observer: Arc<dyn WriteObserver>,
+    ) -> Result<Result<ArchivedDirectory, Vec<StoredData>>, Error> {
+        Err(Error::Backup("this repository format cannot store a directory".into()))
+    }
 
     /// Stores local files with their metadata.
     ///

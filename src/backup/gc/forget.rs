@@ -93,6 +93,8 @@ fn reason_to_stay(
         )
     } else if catalog.latest(node)? == Some(manifest.name()) {
         Some("the node's `backup` file reads as it; store another stream first")
+    } else if manifest.whole_directory.is_some() && manifest.is_whole() && !is_superseded {
+        Some("the files of the node's `backup` are read from it; make another snapshot first")
     } else if has_task && manifest.is_whole() && !is_superseded {
         Some("it is the last good backup of its task; run the task again, or remove it, first")
     } else {

@@ -1,8 +1,7 @@
 //! Lets an operator accept a snapshot whose source seems to have lost its data.
 
 use super::gate;
-use crate::backup::catalog::{Catalog, deliveries};
-use crate::backup::model::delivery::open_failures;
+use crate::backup::catalog::{Catalog, directories};
 use crate::backup::model::manifest::{Manifest, Run, State, timestamp};
 use crate::backup::model::stored_text::{ACCEPTED, CLUSTER_KEY, Marker};
 use crate::backup::restore::Target;
@@ -24,7 +23,8 @@ fn loss(manifest: &Manifest) -> Option<&str> {
 }
 
 /// Accepts the newest snapshot of each source if it can be accepted. If `target` names snapshots,
-/// takes the newest acceptable one of each source among them. Returns the accepted names.
+/// takes the newest acceptable one of each source among them. Without such a name, it also
+/// ends the wait of the node's parts for a review. Returns the accepted names.
 pub fn accept(
     catalog: &dyn Catalog,
     peers: &dyn Peers,
@@ -59,14 +59,12 @@ pub fn accept(
         accepted.extend((!is_acceptable(&amended) && amended.is_usable()).then_some(name));
     }
 
-    // A later delivery of other files does not stand for these.
     if target.is_latest() {
-        let recent = deliveries::recent(catalog, &target.node)?;
-        for failed in open_failures(&recent).filter(|it| is_acceptable(&it.manifest)) {
-            let name = failed.manifest.name();
-            catalog.amend(&target.node, &name, &change)?;
-            accepted.push(name);
+        let parts = Vec::from_iter(directories::unreviewed_parts(catalog, &target.node)?);
+        for part in &parts {
+            catalog.amend(&target.node, &part.name(), &|manifest| manifest.reviewed = true)?;
         }
+        accepted.extend(parts.last().map(Manifest::name).filter(|it| !accepted.contains(it)));
     }
     Ok(accepted)
 }

@@ -232,6 +232,8 @@ fn draft(
         certificate: None,
         shares_name: false,
         delivery: None,
+        whole_directory: None,
+        reviewed: false,
         held_for: BTreeSet::new(),
         unknown: serde_json::Map::new(),
     }
@@ -346,8 +348,8 @@ fn holders(
 /// stream only if there is no other, and as an outsider's only if that outsider is the only writer
 /// so far.
 fn becomes_latest(catalog: &dyn Catalog, new: &Manifest) -> Result<bool, Error> {
-    if !new.is_stream() || new.is_whole() && !new.is_outsider() {
-        return Ok(new.is_stream());
+    if !new.has_stream() || new.is_whole() && !new.is_outsider() {
+        return Ok(new.has_stream());
     }
     let Some(latest) = catalog.latest(&new.host)? else { return Ok(true) };
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod acceptance;
 pub(crate) mod commit;
-mod delivery_size;
+pub(crate) mod directory;
 pub(crate) mod gate;
 mod key_search;
 pub(crate) mod sink;

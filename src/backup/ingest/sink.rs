@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 pub enum Origin {
     /// A process writes to the `backup` file.
     Writer,
-    /// keepfs makes a tar archive of the files copied into the `backup` directory.
+    /// A mount of 0.1.9 sends a tar archive of the files copied into the `backup` directory.
     Directory,
     /// The command of the named task prints it.
     Command(String),

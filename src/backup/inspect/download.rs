@@ -45,7 +45,7 @@ pub fn open(
     let manifest = manifest(&backup.browser, of)?;
     let Download { mut info, reader } = match content {
         Content::Path(path) => open_path(&backup.browser, of, path)?,
-        Content::Stream if manifest.is_stream() => {
+        Content::Stream if manifest.has_stream() => {
             backup.repositories.existing(&of.node, &*backup.catalog)?.key()?;
             let source = backup.streams.open(of.node.clone(), manifest.snapshot, manifest.bytes)?;
             let read = move |at, length: usize| {

@@ -117,7 +117,7 @@ fn describe(name: String, manifest: Manifest) -> SnapshotReport {
         bytes: manifest.bytes,
         added_bytes: manifest.packs.bytes,
         has_files: manifest.has_files(),
-        has_stream: manifest.is_stream(),
+        has_stream: manifest.has_stream(),
         problem: manifest.reason.or(manifest.warning).map(escape::message),
         started: Some(manifest.started),
         finished: Some(manifest.finished),

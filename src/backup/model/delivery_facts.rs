@@ -1,4 +1,5 @@
-//! What a manifest records of a snapshot of a `backup` directory.
+//! What a manifest records of a delivery. Only its files are still read. The other fields stay, so
+//! that a change of the manifest keeps them for a replica of 0.1.9.
 
 use crate::backup_api::delivered_files::DeliveredFiles;
 use serde::{Deserialize, Serialize};
@@ -14,10 +15,8 @@ pub(crate) struct DeliveryFacts {
     #[serde(flatten)]
     pub files: DeliveredFiles,
     /// The size of the distinct files in it and in the good deliveries of the 12 hours before it.
-    /// Retention reads this, so that it protects the files that a restore leaves out too.
     pub night_bytes: u64,
-    /// Its size with that of the good parts of its night, for the size check.
-    /// Release 0.1.8 does not write it.
+    /// Its size with that of the good parts of its night. Release 0.1.8 does not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_bytes: Option<u64>,
     /// Whether it has failed only because the rest of its night had not arrived yet.

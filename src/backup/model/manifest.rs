@@ -4,6 +4,7 @@
 
 use super::delivery_facts::DeliveryFacts;
 use super::stored_text::Marker;
+use super::whole_directory::WholeDirectory;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{RESTIC, STREAM};
@@ -42,8 +43,8 @@ pub struct Manifest {
     pub expanded: Option<u64>,
     /// The size of the stream, or the total size of all files.
     pub bytes: u64,
-    /// The SHA-256 of the stream, computed while it was written. For paths, the id of the root tree
-    /// (restic's `tree`), which covers all content.
+    /// The SHA-256 of the stream, computed while it was written. Without a stream, the id of the root
+    /// tree (restic's `tree`), which covers all content.
     pub sha256: FileId,
     /// The start time, in RFC 3339 and UTC.
     pub started: String,
@@ -76,7 +77,8 @@ pub struct Manifest {
     /// The strategy and command that produced the stream, if any, or the series of an outsider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strategy: Option<String>,
-    /// Whether the stream is a tar archive that keepfs made of the `backup` directory.
+    /// Whether the snapshot is of the `backup` directory. Up to release 0.1.9, its stream is a tar
+    /// archive of that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub directory: bool,
     /// Whether the manifest was restored from a sidecar, or a restic client has brought an old
@@ -102,9 +104,15 @@ pub struct Manifest {
     /// Whether another host writes the node's streams under the same name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_name: bool,
-    /// The files of a `backup` directory. Releases up to 0.1.7 do not record them.
+    /// The files of a `backup` directory, as releases 0.1.8 and 0.1.9 record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delivery: Option<DeliveryFacts>,
+    /// Set if the snapshot has all of a `backup` directory, and no stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) whole_directory: Option<WholeDirectory>,
+    /// See [`Manifest::awaits_review`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reviewed: bool,
     /// See [`Manifest::held_for`]. It is empty if that is only the snapshot itself.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) held_for: BTreeSet<String>,
@@ -386,9 +394,14 @@ impl Manifest {
         self.going.as_ref().is_some_and(|note| Marker::FORGOTTEN.is_set(&note.by))
     }
 
-    /// Returns whether the snapshot is of a stream rather than of paths.
+    /// Returns whether the snapshot is of a stream or a `backup` directory, rather than of paths.
     pub fn is_stream(&self) -> bool {
         self.run.is_none()
+    }
+
+    /// Returns whether its stream can be read. A whole `backup` directory has only files.
+    pub(crate) fn has_stream(&self) -> bool {
+        self.is_stream() && self.whole_directory.is_none()
     }
 
     /// Returns whether the snapshot contains files that can be browsed.

@@ -2,7 +2,7 @@
 
 pub mod credentials;
 pub(crate) mod delivery;
-mod delivery_facts;
+pub(crate) mod delivery_facts;
 pub mod entry;
 pub(crate) mod identity;
 pub mod manifest;
@@ -19,4 +19,5 @@ pub(crate) mod stored_text;
 mod stored_text_tests;
 pub(crate) mod walk_notes;
 pub(crate) mod walk_rules;
+pub(crate) mod whole_directory;
 pub(crate) mod writer;

@@ -1,5 +1,5 @@
-//! Selects the deliveries that belong with a later one: its *night*. A restore, the size check and
-//! a hold all use this selection.
+//! Selects the deliveries that belong with a later one: its *night*. A restore and a hold both use
+//! this selection. It is frozen, because no new snapshot is a delivery.
 //!
 //! A delivery of the twelve hours before belongs to the night as a whole, or not at all. It is left
 //! out if a later one replaces any of its files. Otherwise a file that was deleted between two

@@ -49,7 +49,7 @@ impl Connection {
     }
 }
 
-fn disconnected(error: io::Error) -> io::Error {
+pub fn disconnected(error: io::Error) -> io::Error {
     log::error!("backup: cannot reach a replica: {error}");
     Errno::NOTCONN.into()
 }

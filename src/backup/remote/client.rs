@@ -1,11 +1,12 @@
 //! The client side, used by mounts on hosts that are not replicas.
 
 use super::call::{Connection, RemoteSink, RemoteSource};
-use super::{Reply, Request};
+use super::{Reply, Request, directory};
 use crate::backup::catalog::text_files;
 use crate::backup::read::browse::{ListingCache, describe};
 use crate::backup::run::agent;
 use crate::backup::strategy::fault_in;
+use crate::backup_api::directory::{DirectoryListing, DirectoryOutcome};
 use crate::backup_api::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
@@ -16,7 +17,7 @@ use crate::peers::rpc::call::Dial;
 use crate::tree::Tree;
 use crate::util::threads;
 use rustix::io::Errno;
-use std::io;
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,8 +63,13 @@ impl StreamStore for Remote {
         self.sink(name, false)
     }
 
-    fn begin_directory(&self, name: &str) -> io::Result<Box<dyn StreamSink>> {
-        self.sink(name, true)
+    fn store_directory(
+        &self,
+        name: &str,
+        listing: &DirectoryListing,
+        data: &mut dyn Read,
+    ) -> io::Result<DirectoryOutcome> {
+        directory::store(&self.dial, name, listing, data, || self.sink(name, true))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>> {

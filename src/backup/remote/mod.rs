@@ -9,8 +9,10 @@
 //!
 //! The host that writes a stream checks its producers itself.
 
+mod as_archive;
 mod call;
 mod client;
+mod directory;
 mod server;
 
 pub use client::Remote;

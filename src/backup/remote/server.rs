@@ -2,10 +2,10 @@
 //!
 //! [`crate::backup::access`] decides what a caller may do.
 
-use super::{Reply, Request, SERVICE};
+use super::{Reply, Request, SERVICE, directory};
 use crate::backup::access::{Action, Caller, NodeAction};
 use crate::backup::ingest::sink::Origin;
-use crate::backup::ingest::writer::{Standing, Writer};
+use crate::backup::ingest::writer::Writer;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::{Backup, keepalive};
 use crate::backup_api::snapshots::{Snapshot, SnapshotStore};
@@ -13,8 +13,7 @@ use crate::backup_api::streams::{StreamDone, StreamSink, StreamSource, StreamSto
 use crate::cluster::Cluster;
 use crate::error::errno_of;
 use crate::peers::rpc::bulk::Bulk;
-use crate::peers::rpc::call::Call;
-use crate::tree::Ino;
+use crate::peers::rpc::call::{Call, Service};
 use crate::util::threads;
 use crossbeam_channel::bounded;
 use rustix::io::Errno;
@@ -26,17 +25,27 @@ const READ_BYTES_MAX: u32 = 16 << 20;
 /// Number of directory entries per reply frame.
 const ENTRIES_PER_FRAME: usize = 64;
 
-/// Registers the backup service. It serves calls until `backup` or `cluster` is dropped.
+/// Registers the backup services. They serve calls until `backup` or `cluster` is dropped.
 pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>, cluster: Arc<dyn Cluster>) {
     let (backup, cluster) = (Arc::downgrade(backup), Arc::downgrade(&cluster));
-    let serve = move |call| {
-        let Some((backup, cluster)) = backup.upgrade().zip(cluster.upgrade()) else {
-            return Ok(());
-        };
-        let caller = Caller::of(&call)?;
-        Server { backup, cluster, caller, call, sink: None, source: None }.run()
+    let service = |serve: Serve| -> Service {
+        let (backup, cluster) = (backup.clone(), cluster.clone());
+        Arc::new(move |call| match backup.upgrade().zip(cluster.upgrade()) {
+            Some((backup, cluster)) => serve(backup, cluster, call),
+            None => Ok(()),
+        })
     };
-    bulk.offer_to_all(SERVICE.name, Arc::new(serve));
+
+    // A client takes a replica with only the second for one of 0.1.9.
+    bulk.offer_to_all(directory::SERVICE.name, service(directory::serve));
+    bulk.offer_to_all(SERVICE.name, service(serve));
+}
+
+type Serve = fn(Arc<Backup>, Arc<dyn Cluster>, Call) -> io::Result<()>;
+
+fn serve(backup: Arc<Backup>, cluster: Arc<dyn Cluster>, call: Call) -> io::Result<()> {
+    let caller = Caller::of(&call)?;
+    Server { backup, cluster, caller, call, sink: None, source: None }.run()
 }
 
 /// The state of one client connection.
@@ -85,21 +94,8 @@ impl Server {
         Ok(self.backup.authorize(&*self.cluster, &self.caller, Action::OnNode(node, action))?)
     }
 
-    /// Returns the caller as the writer of a stream to `node`.
     fn writer(&self, node: &str) -> Writer {
-        let Some(observer) = self.caller.observer() else {
-            return Writer::entitled(&self.caller.name);
-        };
-        let mut tasks = self.backup.runs.iter().flat_map(|runs| runs.tasks_of(node));
-        let node_has_tasks = tasks.any(|task| !task.is_of_streams());
-
-        let tree = self.cluster.tree();
-        let directory = tree.lookup(Ino::BACKUP_NODE, node.as_bytes());
-        let standing = match directory.is_ok_and(|it| tree.manages_node(observer, it)) {
-            true => Standing::Entitled,
-            false => Standing::Other { node_has_tasks },
-        };
-        Writer::of_observer(&tree, observer, standing)
+        self.backup.writer_of(&*self.cluster, &self.caller, node)
     }
 
     fn has_written(&self, snapshot: &Snapshot) -> bool {

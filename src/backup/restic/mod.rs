@@ -71,8 +71,8 @@ pub(crate) mod write;
 pub(crate) use index::uncache_indexes;
 
 use super::engine::{
-    Archived, ArchivedFiles, Engine, ExternalSnapshot, Label, PrunePlan, Selection, SnapshotReader,
-    StreamReader, WriteObserver,
+    Archived, ArchivedDirectory, ArchivedFiles, DirectorySource, Engine, ExternalSnapshot, Label,
+    PrunePlan, Selection, SnapshotReader, StreamReader, WriteObserver,
 };
 use super::file_id::{FileId, FileKind, RepositoryFile};
 use super::model::credentials::{Credentials, KeyFile};
@@ -81,6 +81,7 @@ use super::model::progress::ProgressTracker;
 use super::repository::Repository;
 use super::store::ledger::FileKey;
 use crate::error::Error;
+use crate::tree::StoredData;
 use read::browse;
 use read::inspect;
 use read::prune;
@@ -128,6 +129,16 @@ impl Engine for RusticEngine {
         follower: Arc<dyn WriteObserver>,
     ) -> Result<Archived, Error> {
         stream_snapshot::archive(repository, &mut *stream, label, follower)
+    }
+
+    fn archive_directory(
+        &self,
+        repository: &Arc<Repository>,
+        source: DirectorySource<'_>,
+        label: &Label,
+        observer: Arc<dyn WriteObserver>,
+    ) -> Result<Result<ArchivedDirectory, Vec<StoredData>>, Error> {
+        write::directory_snapshot::archive(repository, source, label, observer)
     }
 
     fn archive_files(

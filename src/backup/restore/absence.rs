@@ -7,6 +7,7 @@ use crate::backup::Backup;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::manifest::Manifest;
 use crate::error::Error;
+use std::collections::BTreeSet;
 
 impl Backup {
     /// Returns whether the target selects snapshots, and none of them has its path, whatever its
@@ -22,6 +23,7 @@ impl Backup {
 
         let mut reader = None;
         let mut has_selected = false;
+        let mut lacking = BTreeSet::new();
         for name in names.iter().rev().filter(|name| selector.matches_name(name)) {
             let manifest = match catalog.manifest(&target.node, name) {
                 // A prune has deleted the snapshot meanwhile.
@@ -29,6 +31,10 @@ impl Backup {
                 json => Manifest::from_json(&json?)?,
             };
             has_selected |= selector.matches(name, &manifest);
+            lacking.extend(manifest.extends());
+            if lacking.contains(&manifest.snapshot) {
+                continue;
+            }
 
             // An archive with a warning may have members that its snapshot does not list.
             let has_unlisted = manifest.is_one_file() && manifest.warning.is_some();

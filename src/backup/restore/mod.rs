@@ -37,6 +37,7 @@ mod overwrite;
 mod owners;
 mod patterns;
 mod plan;
+mod remarks;
 mod restorer;
 mod search;
 mod select;

@@ -2,9 +2,10 @@
 
 use super::selector::Selector;
 use super::target::Target;
-use super::{TargetOpener, delivered_names};
+use super::{TargetOpener, delivered_names, remarks};
 use crate::backup::catalog::{deliveries, newest_first};
 use crate::backup::engine::SnapshotReader;
+use crate::backup::file_id::FileId;
 use crate::backup::model::delivery::Delivery;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
@@ -55,9 +56,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Returns whether the target is a directory in a good snapshot of a `backup` directory.
+    /// Returns whether the target is a directory in a good part of a night.
     pub fn is_delivered_directory(&self) -> bool {
-        self.manifest.directory && self.manifest.is_whole() && self.found.entry.is_directory()
+        self.manifest.is_part() && self.manifest.is_whole() && self.found.entry.is_directory()
     }
 }
 
@@ -98,6 +99,8 @@ struct Searcher<'a> {
     /// The series for which the search is over.
     settled: BTreeSet<String>,
     first_error: Option<Error>,
+    /// The snapshots that are known to lack the target without a look.
+    lacking: BTreeSet<FileId>,
 }
 
 /// Searches the snapshots of the target's node for which `wanted` is true.
@@ -137,6 +140,7 @@ fn search_among(
         passed: Vec::new(),
         settled: BTreeSet::new(),
         first_error: None,
+        lacking: BTreeSet::new(),
     };
     let (mut incomplete, mut outside) = (Vec::new(), BTreeMap::new());
     let names = catalog.snapshots(&target.node)?.into_iter().rev();
@@ -217,7 +221,8 @@ impl Searcher<'_> {
     /// Makes this snapshot the source of its series if it has the target.
     fn try_snapshot(&mut self, name: String, manifest: Manifest) -> Result<(), Error> {
         let series = manifest.series();
-        let found = self.find(&manifest);
+        let is_lacking = self.lacking.contains(&manifest.snapshot);
+        let found = if is_lacking { Ok(None) } else { self.find(&manifest) };
 
         // Neither an empty directory nor an older snapshot's files are what the user asks for.
         if let Some(why) = found.as_ref().ok().and_then(|it| self.omission(&manifest, it.as_ref()))
@@ -240,10 +245,12 @@ impl Searcher<'_> {
                     let why = format!("it is the last of the former size; {name} is much smaller");
                     self.pass_over(series.clone(), Skipped::new(former, why), true);
                 }
+                self.add_remarks(&name, &manifest);
                 self.sources.push(Source { name, manifest, found });
                 self.settled.insert(series);
             }
             Ok(None) => {
+                self.lacking.extend(manifest.extends());
                 let why = format!("it has no {}", self.target.shown_path());
                 self.pass_over(series, Skipped::new(&name, why), self.sources.is_empty());
             }
@@ -256,6 +263,15 @@ impl Searcher<'_> {
             }
         }
         Ok(())
+    }
+
+    fn add_remarks(&mut self, name: &str, manifest: &Manifest) {
+        let reader = self.reader.as_deref().expect("the snapshot was searched");
+        let remarks = remarks::on(self.target, manifest, reader);
+
+        for skipped in remarks.unwrap_or_else(|error| vec![Skipped::unreadable(name, &error)]) {
+            self.pass_over(manifest.series(), skipped, true);
+        }
     }
 
     /// Returns the other parts of the night of the delivery that was found, and reports the

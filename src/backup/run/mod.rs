@@ -269,6 +269,7 @@ impl Runs {
             StorageOptions {
                 expands: all.expands || one.expands,
                 compression: all.compression.or(one.compression),
+                skips_size_check: all.skips_size_check || one.skips_size_check,
             }
         })
     }

@@ -102,6 +102,8 @@ pub struct StorageOptions {
     pub expands: bool,
     /// The zstd level, or 0 for no compression. `None` selects the repository's default.
     pub compression: Option<i32>,
+    /// Whether a stream may be any amount smaller than the one before.
+    pub skips_size_check: bool,
 }
 
 /// The holder of a node's repository key. If one of a node's tasks sets `host`, it applies to all.

@@ -212,6 +212,14 @@ const ROWS: &[Row] = &[
             Ok(())
         }),
     ),
+    row(
+        "size_check",
+        "no",
+        Value::Text(|task, value| {
+            task.strategy.form.skips_size_check = !values::switch("size_check", value)?;
+            Ok(())
+        }),
+    ),
     row("verify", "yes", Value::Switch(|task| &mut task.strategy.verifies)),
 ];
 

@@ -11,6 +11,7 @@ use crate::backup_api::streams::describe_failure;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::error::Error;
+use crate::mount::StoreFlag;
 use crate::util::atomic_file::PRIVATE;
 use crate::util::escape;
 use bytesize::ByteSize;
@@ -33,10 +34,14 @@ const BUFFER_BYTES: usize = 512 << 10;
 /// streams. Prefer COMMAND to a pipe: keepfs cannot see the failure of a program that has ended
 /// before this command starts.
 ///
-/// If the node's `backup` is a directory, the files that COMMAND writes there become one snapshot
-/// when it exits. COMMAND keeps its standard input and output, and finds the directory in
-/// $KEEPFS_BACKUP_DIR. If it fails or writes no file, the snapshot is suspect and the node fails.
-/// The exit code is then that of COMMAND, unless that is 0.
+/// If the node's `backup` is a directory, that becomes one snapshot when COMMAND exits. COMMAND
+/// keeps its standard input and output, and finds the directory in $KEEPFS_BACKUP_DIR. If it fails,
+/// or writes no file without --add, the snapshot is suspect and the node fails. The exit code is then
+/// that of COMMAND, unless that is 0.
+///
+/// Such a run replaces its own last run: if the directory holds only what the same command line has
+/// left, it is emptied first. Otherwise the files stay, and the node warns until the line has --add
+/// or --replace.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -47,6 +52,12 @@ pub struct Args {
     /// Name of the backup node. `mkdir` in /backup/node creates one.
     #[arg(value_parser = names::node)]
     pub(super) node: NodeArg,
+    /// Keep the files that the `backup` directory has, as for a script that rotates them.
+    #[arg(long, conflicts_with = "replace")]
+    add: bool,
+    /// Empty the `backup` directory first, whoever has written there.
+    #[arg(long)]
+    replace: bool,
     /// Command to run. What it writes counts only if it succeeds.
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -70,6 +81,8 @@ enum StoreError {
     Stream(io::Error),
     #[error("the node's `backup` is a directory: add `-- COMMAND`, which writes files into it")]
     NoScript,
+    #[error("--add and --replace are for a node whose `backup` is a directory; `mkdir` creates it")]
+    NoDirectory,
     #[error("{0}")]
     Busy(String),
     #[error("{}", explain_for_script(.0))]
@@ -104,6 +117,7 @@ pub fn run(site: &TargetArgs, args: &Args, json: bool) -> Result<ExitCode, Error
 
     match node.join("backup").is_dir() {
         true => store_files(&mount, &node, args, json),
+        false if args.add || args.replace => Err(StoreError::NoDirectory.into()),
         false => store_stream(&node, args, json).map(|()| ExitCode::SUCCESS),
     }
 }
@@ -116,7 +130,8 @@ fn store_files(mount: &Path, node: &Path, args: &Args, json: bool) -> Result<Exi
     let name = args.node.trim_end_matches('/');
     let directory = std::path::absolute(node.join("backup")).map_err(Error::file("find", node))?;
     let run = ScriptRun::begin(mount, name, &directory, &args.command);
-    let ScriptEnd { code, snapshot } = run.map_err(StoreError::from)?.finish()?;
+    let flag = args.add.then_some(StoreFlag::Add).or(args.replace.then_some(StoreFlag::Replace));
+    let ScriptEnd { code, snapshot } = run.map_err(StoreError::from)?.finish(flag)?;
 
     let stored = snapshot.map_err(StoreError::Script).and_then(|it| match it.flaw {
         Some(why) => Err(StoreError::Suspect { snapshot: it.name, why: format!("suspect: {why}") }),

@@ -2,17 +2,20 @@
 //! mount store what it has written there as one snapshot.
 
 use crate::backup_api::delivered_files::CommandHash;
+use crate::backup_api::directory::LACKS_FLAG;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN};
 use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
 use crate::error::Error;
-use crate::mount::{Obstacle, OtherRun, RunSnapshot, attach_to_run, begin_run, end_run};
+use crate::mount::{
+    Obstacle, OtherRun, RunSnapshot, Start, StoreFlag, attach_to_run, begin_run, end_run, plan_run,
+};
 use crate::util::escape;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
@@ -43,6 +46,8 @@ pub(super) enum BeginError {
 pub(super) struct ScriptRun<'a> {
     control: File,
     directory: &'a Path,
+    /// That of the directory at the start.
+    inode: u64,
     command: &'a [OsString],
 }
 
@@ -59,9 +64,10 @@ impl<'a> ScriptRun<'a> {
         let began = Instant::now();
 
         loop {
-            let answer = directory.metadata().and_then(|it| begin_run(&control, it.ino(), hash));
-            let Some(obstacle) = answer.map_err(BeginError::Mount)? else {
-                return Ok(ScriptRun { control, directory, command });
+            let inode = directory.metadata().map_err(BeginError::Mount)?.ino();
+            let Some(obstacle) = begin_run(&control, inode, hash).map_err(BeginError::Mount)?
+            else {
+                return Ok(ScriptRun { control, directory, inode, command });
             };
 
             let timeout = match obstacle {
@@ -75,8 +81,53 @@ impl<'a> ScriptRun<'a> {
         }
     }
 
+    /// Empties the directory if the run is to replace its files.
+    fn prepare(&self, flag: Option<StoreFlag>) -> Result<(), Error> {
+        match plan_run(&self.control, flag) {
+            Ok(Start::Empty) => self.empty(),
+            Ok(Start::Keep) => Ok(()),
+            Ok(Start::KeepAndWarn) => {
+                let _ = writeln!(io::stderr(), "keepfs: warning: {LACKS_FLAG}");
+                Ok(())
+            }
+            // A daemon of 0.1.9 does not know the request, and empties the directory itself.
+            Err(_) if flag != Some(StoreFlag::Add) && is_empty(self.directory) => Ok(()),
+            Err(error) => Err(Error::Other(format!(
+                "cannot begin the run: {error}; if keepfs was upgraded, restart its daemon"
+            ))),
+        }
+    }
+
+    /// Removes all that is in the directory, with the caller's permissions.
+    fn empty(&self) -> Result<(), Error> {
+        let failed = || Error::file("empty", self.directory);
+
+        // Whoever may write the node could put a link to any other directory in its place.
+        let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
+        let open = File::options().read(true).custom_flags(flags).open(self.directory);
+        let open = open.map_err(failed())?;
+        let identity =
+            |file: &File| file.metadata().map(|it| (it.dev(), it.ino())).map_err(failed());
+        if identity(&open)? != (identity(&self.control)?.0, self.inode) {
+            return Err(failed()(rustix::io::Errno::STALE.into()));
+        }
+
+        let entries = fs::read_dir(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        for entry in entries.and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failed())? {
+            remove(&entry.path())
+                .map_err(Error::file("remove", self.directory.join(entry.file_name())))?;
+        }
+        Ok(())
+    }
+
     /// Runs the command, and waits for the snapshot.
-    pub fn finish(self) -> Result<ScriptEnd, Error> {
+    pub fn finish(self, flag: Option<StoreFlag>) -> Result<ScriptEnd, Error> {
+        if let Err(error) = self.prepare(flag) {
+            print_error(error);
+            let snapshot = end_run(&self.control, ExitStatus::from_raw(1 << 8), Vec::new());
+            return Ok(ScriptEnd { code: 1, snapshot });
+        }
+
         let program = &self.command[0];
         let mut command = Command::new(program);
         command.args(&self.command[1..]).env(DIRECTORY_VARIABLE, self.directory);
@@ -101,6 +152,34 @@ impl<'a> ScriptRun<'a> {
     }
 }
 
+fn is_empty(directory: &Path) -> bool {
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata()?.is_dir() {
+        true => fs::remove_dir_all(path)
+            .or_else(|_| unlock(path).and_then(|()| fs::remove_dir_all(path))),
+        false => fs::remove_file(path),
+    }
+}
+
+/// Lets the caller change its own directories in a tree, such as copies of read-only ones. Root
+/// needs no such help, and must not follow a link that replaces one of them.
+fn unlock(top: &Path) -> io::Result<()> {
+    let user = rustix::process::geteuid().as_raw();
+    let mut pending = Vec::from_iter((user != 0).then(|| top.to_owned()));
+
+    while let Some(path) = pending.pop() {
+        let found = path.symlink_metadata()?;
+        if found.is_dir() && found.uid() == user {
+            fs::set_permissions(&path, Permissions::from_mode(found.mode() | 0o700))?;
+            pending.extend(fs::read_dir(&path)?.flatten().map(|it| it.path()));
+        }
+    }
+    Ok(())
+}
+
 fn describe(obstacle: &Obstacle) -> String {
     const OTHER: &str = "another `keepfs backup store` of this node is running";
 
@@ -113,8 +192,8 @@ fn describe(obstacle: &Obstacle) -> String {
             "the command of an earlier `keepfs backup store` of this node is still running: wait \
              for process {pid}, or end it"
         ),
-        Obstacle::EarlierFiles => "the node's `backup` still has files of an earlier copy, or one \
-                                   is open there: wait until they are stored, or remove them"
+        Obstacle::EarlierFiles => "the node's `backup` still has changes of an earlier copy, or a \
+                                   file is open there: wait until they are stored"
             .into(),
     }
 }

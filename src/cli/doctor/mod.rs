@@ -3,7 +3,6 @@
 //!
 //! Every check yields a [`Finding`] with a severity and, where the user can act, a remedy.
 
-mod backup_directories;
 mod filesystems;
 mod host;
 mod kernel;

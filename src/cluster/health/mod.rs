@@ -22,6 +22,7 @@ pub(crate) use tree::TreeFacts;
 
 use super::disk_stalls::DiskStall;
 use crate::util::prometheus::Page;
+use crate::util::statvfs::statvfs;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use observers::MissingObserver;
@@ -29,6 +30,7 @@ use overdue_jobs::PeriodicJob;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 /// A disk is filling up if less than this share is free, and also less than [`AMPLE_BYTES`].
@@ -106,6 +108,9 @@ pub(crate) struct DiskSpace {
     /// The used and the free bytes. As in the percentage of `df`, root's reserve does not count.
     pub size_bytes: u64,
     pub filling: bool,
+    /// While it is filling, the size of the files of `backup` directories on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spool_bytes: Option<u64>,
 }
 
 /// Two running replicas, of which one cannot send to the other.
@@ -356,6 +361,18 @@ impl DiskSpace {
     pub fn new(member: String, used_bytes: u64, free_bytes: u64) -> DiskSpace {
         let size_bytes = used_bytes.saturating_add(free_bytes);
         let filling = free_bytes < AMPLE_BYTES.min(size_bytes / 100 * FREE_PERCENT_MIN);
-        DiskSpace { member, free_bytes, size_bytes, filling }
+        DiskSpace { member, free_bytes, size_bytes, filling, spool_bytes: None }
+    }
+
+    /// Measures the filesystem of `path`.
+    pub fn of(member: String, path: &Path) -> Option<DiskSpace> {
+        let stats = statvfs(path).ok()?;
+        let used = stats.f_blocks.saturating_sub(stats.f_bfree).saturating_mul(stats.f_frsize);
+        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
+        Some(DiskSpace::new(member, used, free))
+    }
+
+    pub fn is_filling(path: &Path) -> bool {
+        DiskSpace::of(String::new(), path).is_some_and(|it| it.filling)
     }
 }

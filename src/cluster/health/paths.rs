@@ -12,6 +12,12 @@ pub(crate) fn public_path(tree: &Tree, ino: Ino) -> String {
     if tree.above(ino).all(|it| is_open(tree, it)) { full_path(tree, ino) } else { number(ino) }
 }
 
+/// Returns the name of a file if every user may list the directories above it.
+pub(crate) fn public_name(tree: &Tree, ino: Ino) -> Option<String> {
+    let (_, name) = tree.place(ino).filter(|_| tree.above(ino).all(|it| is_open(tree, it)))?;
+    Some(String::from_utf8_lossy(name).into_owned())
+}
+
 /// The path of a file for the log, and for the status.
 pub(crate) struct Paths {
     pub full: String,

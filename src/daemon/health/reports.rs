@@ -8,9 +8,9 @@ use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Endpoint, Json};
 use crate::tree::ReplicaId;
-use crate::util::statvfs::statvfs;
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -83,11 +83,18 @@ impl Reporter {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        let stats = statvfs(self.node.data()).ok()?;
-        let used = stats.f_blocks.saturating_sub(stats.f_bfree).saturating_mul(stats.f_frsize);
-        let free = stats.f_bavail.saturating_mul(stats.f_frsize);
-        Some(DiskSpace::new(self.node.name().to_owned(), used, free))
+        let disk = DiskSpace::of(self.node.name().to_owned(), self.node.data())?;
+        let spool = disk.filling.then(|| size_of_files(&self.node.data().join("backup/spool")));
+        Some(DiskSpace { spool_bytes: spool.filter(|it| *it > 0), ..disk })
     }
+}
+
+fn size_of_files(directory: &Path) -> u64 {
+    let walk = ignore::WalkBuilder::new(directory).standard_filters(false).build();
+    walk.filter_map(|it| it.ok()?.metadata().ok())
+        .filter(|it| it.is_file())
+        .map(|it| it.len())
+        .sum()
 }
 
 /// Adds the peers' reports to `findings` for as long as that exists.

@@ -19,8 +19,8 @@
 //!
 //! # Spooled directories
 //!
-//! If `backup` is a directory, file data waits on the local disk until the writers have exited. It
-//! is then stored as one tar stream (`mount/backup/spool/`). A snapshot per `close` would make a
+//! If `backup` is a directory, file data waits on the local disk until the writers have exited. The
+//! whole directory is then stored (`mount/backup/spool/`). A snapshot per `close` would make a
 //! thousand for one `cp -r`, and would miss the renames that follow.
 //!
 //! # Browsing

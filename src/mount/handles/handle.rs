@@ -5,9 +5,8 @@ use super::grant::Grant;
 use super::strategy_save::StrategySave;
 use crate::backup_api::snapshots::Snapshot;
 use crate::backup_api::streams::StreamSource;
-use crate::mount::backup::spool::files::SpoolFile;
+use crate::mount::backup::spool::open::OpenSpooled;
 use crate::mount::backup::spool::spill::SpillRight;
-use crate::mount::backup::spool::state::BusyGuard;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::commands::Opener;
 use crate::mount::control::Text;
@@ -130,16 +129,8 @@ pub enum HandleKind {
     Stream(OpenStream),
     /// A file in a backup snapshot.
     Snapshot(SnapshotFile),
-    /// A file in a `backup` directory, staged on the local disk.
+    /// A file in a `backup` directory, or a spilled one.
     Spooled(Arc<OpenSpooled>),
-}
-
-/// An open spooled file.
-pub struct OpenSpooled {
-    pub file: std::fs::File,
-    pub spooled: Arc<SpoolFile>,
-    /// Set if the file is open for writing.
-    pub busy: Option<BusyGuard>,
 }
 
 impl Handle {

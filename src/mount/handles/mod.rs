@@ -31,7 +31,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 pub(super) use handle::Closing;
-pub use handle::{ACCESS, Handle, HandleKind, OpenSpooled, SnapshotFile, Takeover};
+pub use handle::{ACCESS, Handle, HandleKind, SnapshotFile, Takeover};
 
 /// The open-file table.
 #[derive(Default)]

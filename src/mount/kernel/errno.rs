@@ -22,6 +22,10 @@ pub fn of_failure(failure: Failure) -> Errno {
     Errno::from_i32(failure.errno_with_quotas())
 }
 
+pub fn io_of_failure(failure: Failure) -> io::Error {
+    io::Error::from_raw_os_error(failure.errno_with_quotas())
+}
+
 pub fn of_error(error: &io::Error) -> Errno {
     Errno::from_i32(errno_of(error))
 }

@@ -158,10 +158,20 @@ impl Mount {
             return reply.error(Errno::EFBIG);
         }
 
-        let emptied = Attributes { size: 0, ..current };
+        let this = Arc::clone(self);
+        let on_resized = move |reply: ReplyAttr, resized| match resized {
+            Ok(()) => {
+                let now = this.core.cluster.tree().attributes(ino).unwrap_or(current);
+                reply.attr(&TTL_NONE, &this.core.view.attr(&Attributes { size: 0, ..now }));
+            }
+            Err(errno) => reply.error(errno),
+        };
+
         let session = self.core.cluster.session();
         self.apply_truncation(caller, ino, session, move |mount, it| match it {
-            Ok(_) => mount.spool.resize(caller, emptied, size, reply),
+            Ok(_) => {
+                mount.spool.resize(caller, (ino, handle), size, move |it| on_resized(reply, it))
+            }
             Err(failure) => reply.error(errno::of_failure(failure)),
         });
     }

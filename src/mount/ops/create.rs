@@ -281,7 +281,7 @@ impl Mount {
             return self.streams.open(caller, attributes, flags, OpenReply::Create(reply));
         }
         if self.spool.is_spooled(&attributes) {
-            return self.spool.open(caller, attributes, flags, OpenReply::Create(reply));
+            return self.spool.open(caller, (attributes, is_new), flags, OpenReply::Create(reply));
         }
         let fopen = self.core.fopen_flags(ino, flags);
         let mut handle = Handle::new(ino, flags, self.core.cluster.session(), HandleKind::File);

@@ -220,8 +220,9 @@ impl Mount {
             return self.core.pending.pool.run(read);
         };
         self.with_past(Caller { pid: thread, ..Caller::KERNEL }, (at, None), move |_, past| {
-            let read =
-                |past: &Past| past.tree.read(at.ino, offset, size).map_err(errno::of_refusal);
+            let read = |past: &Past| {
+                past.tree.read_unmarked(at.ino, offset, size).map_err(errno::of_refusal)
+            };
             reply_data(reply, past.and_then(read));
         });
     }

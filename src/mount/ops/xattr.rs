@@ -7,7 +7,7 @@ use crate::cluster::Failure;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::edits::history::Viewer;
 use crate::mount::backup::snapshots::{is_snapshot_inode, part};
-use crate::mount::backup::spool::spill;
+use crate::mount::backup::spool::is_hidden_xattr;
 use crate::mount::control::{ControlFile, Reader, Text};
 use crate::mount::history::PastInode;
 use crate::mount::is_virtual;
@@ -296,7 +296,7 @@ fn listed_names(tree: &Tree, ino: Ino, names: &[Name]) -> Vec<u8> {
     let has_role = tree.attributes(ino).is_some_and(|inode| inode.role != Role::Plain);
     let is_listed = |name: &&[u8]| !name.starts_with(VIRTUAL) || *name == ATOMIC_XATTR;
     let names =
-        names.iter().map(|name| &name[..]).filter(is_listed).filter(|it| *it != spill::MARK);
+        names.iter().map(|name| &name[..]).filter(is_listed).filter(|it| !is_hidden_xattr(it));
     names
         .chain(has_role.then_some(ROLE_XATTR))
         .flat_map(|name| name.iter().chain(&[0]))
@@ -405,7 +405,8 @@ fn check_writable(ino: Ino, name: &[u8]) -> Result<(), Errno> {
     if !name.starts_with(b"user.") {
         return Err(Errno::ENOTSUP);
     }
-    if is_virtual(ino) || (name.starts_with(VIRTUAL) && !SETTABLE.contains(&name)) {
+    let is_computed = name.starts_with(VIRTUAL) && !SETTABLE.contains(&name);
+    if is_virtual(ino) || is_computed || is_hidden_xattr(name) {
         return Err(Errno::EPERM);
     }
     Ok(())

@@ -271,6 +271,11 @@ impl Producers {
         self.running.iter().find(|it| it.route == Route::Direct).map(|it| it.name.clone())
     }
 
+    /// Returns whether none was running at the last call of [`Producers::writer`].
+    pub fn have_ended(&self) -> bool {
+        self.running.is_empty()
+    }
+
     /// Returns a description of the failures so far, or of why they cannot be ruled out.
     pub fn failure_reason(&self) -> Option<String> {
         let unverified = || self.unverified.clone().filter(|_| !self.is_trusting);

@@ -350,10 +350,12 @@ fn add_disks(found: &mut Vec<Problem>, status: &Status) {
     }
 
     for disk in status.health.disks.iter().filter(|disk| disk.filling) {
-        let DiskSpace { member, free_bytes, size_bytes, .. } = disk;
+        let DiskSpace { member, free_bytes, size_bytes, spool_bytes, .. } = disk;
         let space = format!("{} of {} free", ByteSize(*free_bytes), ByteSize(*size_bytes));
+        let spool =
+            spool_bytes.map(|it| format!(", and `backup` directories take {}", ByteSize(it)));
         found.push(Kind::DiskFilling.problem(
-            format!("the disk of {member} is filling up: {space}"),
+            format!("the disk of {member} is filling up: {space}{}", spool.unwrap_or_default()),
             "free some space there: a replica stops when its log cannot grow",
         ));
     }

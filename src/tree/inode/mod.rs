@@ -5,6 +5,7 @@ pub(crate) mod directory;
 pub(crate) mod parent_hint;
 pub(crate) mod set_id;
 
+use super::data_mark::{DATA_XATTR, DataMark};
 use super::types::version::Version;
 use super::{Attributes, Ino, Kind, Name, NewNode, Role, SessionId, Time, Zxid};
 use bincode::de::Decoder;
@@ -333,7 +334,14 @@ impl Inode {
             aversion: u64::from(self.aversion),
             owner: self.owner(),
             role: directory.map_or(Role::Plain, |directory| directory.role),
+            marked_size: self.data_mark().map(|mark| mark.size()),
         }
+    }
+
+    /// A file with contents in the tree has no valid mark.
+    pub(super) fn data_mark(&self) -> Option<DataMark> {
+        let ext = self.ext.as_deref().filter(|_| matches!(self.body, Body::File(_)))?;
+        DataMark::decode(ext.xattrs.get(DATA_XATTR).filter(|_| self.body.size() == 0)?)
     }
 }
 

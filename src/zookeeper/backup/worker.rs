@@ -88,7 +88,7 @@ impl Worker {
         if is_strategy && file.mode & 0o004 == 0 && !call.is_administrator {
             return Err(io::Error::from_raw_os_error(libc::EACCES));
         }
-        self.files.cluster().tree().read(file.ino, 0, usize::MAX).map_err(client::refused)
+        self.files.cluster().tree().read_unmarked(file.ino, 0, usize::MAX).map_err(client::refused)
     }
 
     fn write(&self, call: &ViewCall, resource: Resource) -> Result<(), ViewError> {

@@ -5,7 +5,7 @@
 
 mod plan;
 mod rule;
-mod whole_days;
+mod steps;
 
 pub use plan::{RetentionPlan, candidates, policy_for};
 #[cfg(test)]

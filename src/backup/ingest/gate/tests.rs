@@ -1,18 +1,13 @@
 //! The gate's verdict on the last snapshot of a history.
 
 use super::*;
-use crate::backup::engine::{Archived, FILES, Label, StreamReader, WriteObserver};
 use crate::backup::file_id::FileId;
-use crate::backup::model::credentials::Credentials;
 use crate::backup::model::delivery::examples::Example;
-use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::stored_text::{ACCEPTED, ResticOrigin};
 use crate::backup::strategy::RESTIC;
-use crate::backup::tests::{FixedCatalog, credentials, repositories};
+use crate::backup::tests::FixedCatalog;
 use crate::tree::TREE_NODE;
 use Sign::*;
-use std::io::Read;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A part of a verdict. Each verdict starts with one of the first six.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,8 +24,6 @@ enum Sign {
     /// Suspect for good.
     Flaw,
     Increment,
-    /// The rest of its night may make up for it.
-    Early,
     Shrunk,
     Halved,
     Hollow,
@@ -38,11 +31,10 @@ enum Sign {
     Emptied,
     SmallHost,
     EmptyHost,
-    Advice,
 }
 
 /// How a reason or a warning shows each sign.
-const PHRASES: [(Sign, &str); 8] = [
+const PHRASES: [(Sign, &str); 7] = [
     (Shrunk, "has shrunk"),
     (Halved, "less than half"),
     (Hollow, "holds no data"),
@@ -50,19 +42,16 @@ const PHRASES: [(Sign, &str); 8] = [
     (Emptied, "nothing is left"),
     (SmallHost, "is much smaller"),
     (EmptyHost, "empty on this new host"),
-    (Advice, "keepfs backup store"),
 ];
 
 /// A new snapshot whose first word is its hour. By default it is a stream of 400 KiB.
 ///
-/// [`Upload::apply`] has the other words. After `dir` follow those of an [`Example`].
+/// [`Upload::apply`] has the other words. After `dir` follow those of an [`Example`] of a part.
 struct Upload {
     manifest: Manifest,
     found: Findings,
-    files: Option<DeliveredFiles>,
     is_held: bool,
     is_accepted: bool,
-    holder: Holder,
 }
 
 impl Upload {
@@ -74,10 +63,8 @@ impl Upload {
         let mut upload = Upload {
             manifest: Example::parse(hour).manifest,
             found: Findings::default(),
-            files: None,
             is_held: false,
             is_accepted: false,
-            holder: Holder::default(),
         };
         upload.manifest.started = upload.manifest.finished.clone();
         upload.manifest.snapshot = FileId::of(text.as_bytes());
@@ -89,7 +76,7 @@ impl Upload {
             let example = Example::parse(&format!("{hour} {files}"));
             upload.manifest.directory = true;
             upload.manifest.bytes = example.manifest.bytes;
-            upload.files = (!example.is_old).then_some(example.files);
+            upload.found.delivered = (!example.is_old).then_some(example.files);
         }
 
         words.for_each(|word| upload.apply(word));
@@ -114,12 +101,16 @@ impl Upload {
             "hollow" => self.found.content = Content::Empty(Marker::EMPTY.set("the stream")),
             "omits" => self.found.content = Content::Increment { omits_most: value == "most" },
             "quotes" => self.found.warnings.push(Marker::SOURCE_LOSS.set("a name")),
-            "no-keep" => self.found.may_shrink = true,
+            "no-keep" => self.found.shrinking = Shrinking::IsReported,
+            "unchecked" => self.found.shrinking = Shrinking::IsAllowed,
             "relative" => self.found.has_relative_paths = true,
             "unmounted" => self.found.losses.push(missed("nothing is left")),
             "held" => self.is_held = true,
             "accepted" => self.is_accepted = true,
-            "stalled" => self.holder.is_stalled = true,
+            "whole" => {
+                self.manifest.directory = true;
+                self.manifest.whole_directory = Some(Default::default());
+            }
             "entries" => self.run().entries = value.parse().unwrap(),
             "empty" => self.run().empty.push(value.to_owned()),
             "missed" => {
@@ -150,14 +141,9 @@ impl Upload {
     }
 
     /// Passes it through the gate, and adds it to the catalog.
-    fn commit(self, catalog: &mut FixedCatalog, repository: &Arc<Repository>) -> Admitted {
-        let Upload { mut manifest, mut found, files, is_held, is_accepted, holder } = self;
+    fn commit(self, catalog: &mut FixedCatalog) -> Admitted {
+        let Upload { mut manifest, found, is_held, is_accepted } = self;
         catalog.is_held = is_held;
-        found.delivered = files.map(|files| Delivered {
-            files,
-            engine: Arc::new(holder.clone()),
-            repository: repository.clone(),
-        });
 
         admit(catalog, &mut manifest, found).unwrap();
         if is_accepted {
@@ -167,26 +153,22 @@ impl Upload {
         }
 
         catalog.manifests.push(manifest.to_json());
-        Admitted { manifest, listings: holder.listings.load(Ordering::Relaxed) }
+        Admitted { manifest }
     }
 }
 
 struct Admitted {
     manifest: Manifest,
-    /// The number of snapshots whose files the gate has asked for.
-    listings: usize,
 }
 
 impl Admitted {
     /// Commits each snapshot of `history` in turn, and returns the last.
     fn last_of(history: &str) -> Admitted {
-        let directory = tempfile::tempdir().unwrap();
-        let repository = repositories(directory.path()).with("web", credentials()).unwrap();
         let mut catalog = FixedCatalog::default();
 
         let mut last = None;
         for text in history.split("; ") {
-            last = Some(Upload::parse(text).commit(&mut catalog, &repository));
+            last = Some(Upload::parse(text).commit(&mut catalog));
         }
         last.unwrap()
     }
@@ -206,71 +188,11 @@ impl Admitted {
             _ => Flaw,
         }];
         signs.extend(manifest.is_incremental_stream().then_some(Increment));
-        signs.extend(manifest.delivery.as_ref().is_some_and(|it| it.is_early).then_some(Early));
 
         for (sign, phrase) in PHRASES {
             signs.extend((reason.contains(phrase) || warning.contains(phrase)).then_some(sign));
         }
         signs
-    }
-}
-
-/// The holder of the snapshots. It counts the requests for their files, and lists none.
-#[derive(Clone, Default)]
-struct Holder {
-    is_stalled: bool,
-    listings: Arc<AtomicUsize>,
-}
-
-impl Engine for Holder {
-    fn browse(&self, _: &Arc<Repository>, _: FileId) -> Result<Box<dyn SnapshotReader>, Error> {
-        Ok(Box::new(self.clone()))
-    }
-
-    fn create(&self) -> Result<Credentials, Error> {
-        unreachable!("the gate writes nothing")
-    }
-
-    fn archive(
-        &self,
-        _: &Arc<Repository>,
-        _: Box<dyn Read + Send>,
-        _: &Label,
-        _: Arc<dyn WriteObserver>,
-    ) -> Result<Archived, Error> {
-        unreachable!("the gate writes nothing")
-    }
-
-    fn open(&self, _: &Arc<Repository>, _: FileId) -> Result<Box<dyn StreamReader>, Error> {
-        unreachable!("the gate reads no content")
-    }
-}
-
-impl SnapshotReader for Holder {
-    fn root(&self) -> StoredEntry {
-        StoredEntry::directory(FileId::of(b"root"))
-    }
-
-    fn root_of(&self, _: FileId) -> Result<StoredEntry, Error> {
-        self.listings.fetch_add(1, Ordering::Relaxed);
-        match self.is_stalled {
-            true => Err(Error::Backup("the holder does not answer".into())),
-            false => Ok(self.root()),
-        }
-    }
-
-    fn list(&self, directory: &StoredEntry) -> Result<Vec<StoredEntry>, Error> {
-        let mut files = StoredEntry::directory(FileId::of(b"files"));
-        files.entry.name = FILES.into();
-        Ok(Vec::from_iter((directory.pieces == self.root().pieces).then_some(files)))
-    }
-
-    fn piece(&self, _: FileId) -> Result<Vec<u8>, Error> {
-        unreachable!("the gate reads no content")
-    }
-
-    fn length(&self, _: FileId) -> u64 {
-        unreachable!("the gate reads no content")
     }
 }
 
@@ -386,31 +308,16 @@ fn a_restic_client_is_compared_with_its_own_host() {
 }
 
 #[test]
-fn a_delivery_is_compared_with_other_deliveries() {
+fn a_backup_directory_has_the_size_check_of_a_stream() {
     check(&[
-        ("a dump shrinks", "2 dir db=400; 26 dir db=1", &[Loss, Shrunk]),
-        ("a quarter is left", "2 dir db=400; 26 dir db=100", &[Good, Halved]),
-        ("a small step follows a large one", "2 dir db=400; 3 dir conf=1", &[Good]),
-        ("the mount lists no files", "2 dir db=400; 3 dir old conf=1", &[Loss, Shrunk]),
-        ("it follows a large stream", "2 400k; 26 dir db=1", &[Loss, Shrunk]),
-        ("it is an outsider's", "2 dir db=400; 26 outsider dir db=1", &[Good]),
-        ("a log comes first", "2 dir db=400; 26 dir >>log=1", &[Loss, Early, Shrunk]),
-        ("the log is large", "2 dir db=400; 26 dir >>log=400", &[Good]),
-        ("its script has failed", "2 dir db=400; 26 failed dir >>log=1", &[Flaw]),
-        ("its node is held", "2 dir db=400; 26 held dir >>log=1", &[Loss, Held]),
-        ("a script rewrites a stamp", "2 dir db stamp=0; 3 dir stamp=0", &[Loss, Shrunk, Advice]),
-        ("it runs under `store`", "2 dir db stamp=0; 3 dir run:x stamp=0", &[Loss, Shrunk]),
+        ("it shrinks", "2 whole 400k; 26 whole 1k", &[Loss, Shrunk]),
+        ("a quarter is left", "2 whole 400k; 26 whole 100k", &[Good, Halved]),
+        ("the check is off", "2 whole 400k; 26 whole unchecked 1k", &[Good]),
+        ("that of a stream is off", "2 400k; 26 unchecked 1k", &[Good]),
+        ("it follows a large part", "2 dir db=400; 26 whole 1k", &[Loss, Shrunk]),
+        ("that part was mostly headers", "2 dir f*400=0; 26 whole 1k", &[Good]),
+        ("a part is not judged", "2 dir db=400; 3 dir conf=1", &[Good]),
     ]);
-}
-
-#[test]
-fn a_stalled_holder_is_asked_only_once() {
-    for (situation, history, expected) in [
-        ("it answers", "2 dir f*300; 3 dir g*300; 4 dir h*300", 3),
-        ("it has stalled", "2 dir f*300; 3 dir g*300; 4 stalled dir h*300", 1),
-    ] {
-        assert_eq!(Admitted::last_of(history).listings, expected, "{situation}");
-    }
 }
 
 /// The Unix time that a snapshot has got.

@@ -1,6 +1,7 @@
 //! Deliveries for tables of tests, written as words.
 
-use super::{Delivery, DeliveryFacts};
+use super::Delivery;
+use crate::backup::model::delivery_facts::DeliveryFacts;
 use crate::backup::model::manifest::{Kind, Manifest, State, timestamp};
 use crate::backup_api::delivered_files::{CommandHash, DeliveredFile, DeliveredFiles, NameHash};
 use jiff::Timestamp;
@@ -11,13 +12,11 @@ use std::collections::BTreeSet;
 /// - `NAME`, `NAME=KIB` and `>>NAME`: a file of 100 KiB, one of that size, and an appended one;
 /// - `NAME*COUNT`: as many files;
 /// - `suspect`, `accepted`, and `old` for a release that lists no files;
-/// - `early` if the rest of its night may make up for its failure;
 /// - `run:COMMAND` for a run of `keepfs backup store`.
 pub(crate) struct Example {
     pub manifest: Manifest,
     pub files: DeliveredFiles,
     pub is_old: bool,
-    is_early: bool,
     names: BTreeSet<NameHash>,
 }
 
@@ -27,9 +26,7 @@ impl Example {
         let hour: i64 = words.next().unwrap().parse().unwrap();
         let mut manifest = manifest_at(Timestamp::from_second(hour * 3600).unwrap());
         let mut is_old = false;
-        let mut is_early = false;
         let mut command = None;
-        let mut paths = Vec::new();
         let mut files = Vec::new();
 
         for word in words {
@@ -38,22 +35,20 @@ impl Example {
                 None if word == "suspect" => manifest.state = State::Suspect,
                 None if word == "accepted" => manifest.warning = Some("accepted at a".into()),
                 None if word == "old" => is_old = true,
-                None if word == "early" => is_early = true,
-                None => add_files(word, &mut paths, &mut files),
+                None => add_files(word, &mut files),
             }
         }
 
         let names = files.iter().map(|it| it.name).collect();
-        let undated = NameHash::undated(paths.iter().map(String::as_bytes));
-        let files = DeliveredFiles { command, ..DeliveredFiles::new(files, undated) };
+        let files = DeliveredFiles { command, ..DeliveredFiles::new(files) };
         manifest.bytes = files.bytes + 1024 * files.count as u64;
-        Example { manifest, files, is_old, is_early, names }
+        Example { manifest, files, is_old, names }
     }
 
     /// Returns it as the only delivery of its night.
     pub fn delivery(&self) -> Delivery {
         let alone = DeliveryFacts::alone(self.files.clone());
-        let facts = (!self.is_old).then_some(DeliveryFacts { is_early: self.is_early, ..alone });
+        let facts = (!self.is_old).then_some(alone);
         let finished = self.manifest.finished_at().unwrap();
         Delivery { manifest: Manifest { delivery: facts, ..self.manifest.clone() }, finished }
     }
@@ -65,7 +60,7 @@ pub(crate) fn listing(all: &[Example], delivery: &Delivery) -> Option<BTreeSet<N
     Some(example.names.clone())
 }
 
-fn add_files(word: &str, paths: &mut Vec<String>, files: &mut Vec<DeliveredFile>) {
+fn add_files(word: &str, files: &mut Vec<DeliveredFile>) {
     let is_appended = word.starts_with(">>");
     let word = word.trim_start_matches('>');
     let (word, kib) = word.split_once('=').unwrap_or((word, "100"));
@@ -78,7 +73,6 @@ fn add_files(word: &str, paths: &mut Vec<String>, files: &mut Vec<DeliveredFile>
         None => vec![word.to_owned()],
     };
     files.extend(names.iter().map(|it| DeliveredFile::new(it.as_bytes(), bytes, is_appended)));
-    paths.extend(names);
 }
 
 fn manifest_at(finished: Timestamp) -> Manifest {

@@ -256,12 +256,13 @@ fn top_directory(manifest: &Manifest, reader: &dyn SnapshotReader) -> Result<Sto
 /// See [`SnapshotStore::describe`].
 pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
     let manifest = Manifest::from_json(manifest).ok()?;
-    let is_stream = manifest.is_stream();
     Some(SnapshotSummary {
         name: manifest.directory_name(),
         is_complete: manifest.is_whole() && !manifest.is_outsider(),
-        stream: is_stream.then_some(manifest.bytes),
+        stream: manifest.has_stream().then_some(manifest.bytes),
         has_files: manifest.has_files(),
+        is_directory: manifest.directory,
+        aside: manifest.whole_directory.as_ref().and_then(|it| it.aside).map(|FileId(id)| id),
     })
 }
 

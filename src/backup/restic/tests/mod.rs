@@ -72,7 +72,7 @@ fn start() -> (tempfile::TempDir, Arc<EmptyPeer>, Arc<Repository>) {
 
 /// Stores a stream and its snapshot file.
 fn write(repository: &Arc<Repository>, stream: &[u8], expands: bool) -> Archived {
-    let form = crate::backup::strategy::StorageOptions { expands, compression: None };
+    let form = crate::backup::strategy::StorageOptions { expands, ..Default::default() };
     let label = Label { host: "web1".into(), started: jiff::Timestamp::now(), form };
     let stream = Box::new(io::Cursor::new(stream.to_vec()));
     let archived =

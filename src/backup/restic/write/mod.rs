@@ -3,6 +3,7 @@
 mod chunk_ids;
 mod chunker;
 mod dedup_index;
+pub(crate) mod directory_snapshot;
 mod disk_node;
 pub(crate) mod disk_walk;
 pub(crate) mod file_archiver;

@@ -142,6 +142,9 @@ pub struct TaskRecord {
     /// The number of entries that each exclude matched in the last run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded: BTreeMap<String, u64>,
+    /// The bytes and the number of the files in the node's `backup` directory.
+    #[serde(skip)]
+    pub directory: Option<(u64, u64)>,
 }
 
 /// The baseline for the next run of a set of paths, shared by all strategies that back them up.

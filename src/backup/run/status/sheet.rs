@@ -117,6 +117,8 @@ fn task_section(node: &NodeRecord, state: &TaskState, now: Timestamp) -> Section
         }
         None => section.text("last good", Some("never")),
     }
+    let size = |(bytes, files)| format!("{} in {files} files", bytesize::ByteSize(bytes));
+    section.text("directory", record.directory.map(size));
     section.text("warning", record.warning.as_ref());
 
     // A retry has overwritten the times of the failed run, so its start stands in for them.

@@ -6,20 +6,26 @@
 use super::expected_tasks::RECENT_SNAPSHOTS;
 use super::files::{BackupDir, Node};
 use super::history::{History, LastGood, TaskRecord, parse_time};
-use crate::backup::catalog::{Catalog, SNAPSHOTS, deliveries, newest_first};
+use crate::backup::catalog::{Catalog, SNAPSHOTS, directories, newest_first};
 use crate::backup::error::error_text;
-use crate::backup::model::delivery::open_failures;
 use crate::backup::model::manifest::{Manifest, timestamp};
+use crate::backup::model::whole_directory::WholeDirectory;
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{RESTIC, STREAM};
+use crate::backup_api::directory::LACKS_FLAG;
 use crate::error::Error;
-use crate::limits::DELIVERIES_COMPARED_MAX;
+use crate::limits::DIRECTORY_SNAPSHOTS_READ_MAX;
 use crate::tree::Ino;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many host names that a restic client has used only once, it seems to have none.
 const PASSING_NAMES_MIN: usize = 3;
+
+const UNREVIEWED_PARTS: &str = "since the upgrade, files stay in `backup`. A script that expects an \
+    empty directory must now empty it first, or run under `keepfs backup store`: otherwise removed \
+    files stay, `>>` grows, and dated names fill the disk. Check the scripts of this node, and then \
+    run `keepfs backup accept`. Until then, its snapshots from before the upgrade all stay";
 
 /// The file in a node's directory that records the last aborted stream: the time, a space and the
 /// reason.
@@ -107,9 +113,9 @@ impl TaskStatuses<'_> {
         if task.name == RESTIC {
             return Ok(restic_status(task, all.filter(|(_, it)| it.is_made_by(task)).collect()));
         }
-        let is_delivered = self.has_deliveries(task);
+        let is_directory = self.has_directory(task);
         let mut record = match self.catalog.latest(&self.node.name)? {
-            None if is_delivered => from_manifests(task, all),
+            None if is_directory => from_manifests(task, all),
             None => TaskRecord::default(),
             Some(latest) if self.manifest(&latest)?.series() == STREAM => from_manifests(task, all),
             Some(_) if *task == Task::of_streams() => {
@@ -127,15 +133,15 @@ impl TaskStatuses<'_> {
             record.failed = Some(format!("no snapshot was stored: {why}"));
         }
 
-        if is_delivered {
-            self.add_delivery_failure(&mut record)?;
+        if is_directory {
+            self.add_facts_of_directory(&mut record)?;
         }
         Ok(record)
     }
 
     /// Returns whether the node's newest written stream came from a `backup` directory that is in
     /// use. It is not if it is gone, and a strategy without a line for streams has taken over.
-    fn has_deliveries(&self, task: &Task) -> bool {
+    fn has_directory(&self, task: &Task) -> bool {
         let is_expected = self.has_backup_entry() || *task != Task::of_streams();
         let count = if is_expected { RECENT_SNAPSHOTS } else { 1 };
 
@@ -147,30 +153,37 @@ impl TaskStatuses<'_> {
         self.backup_dir.0.tree().lookup(self.node.directory, b"backup").is_ok()
     }
 
-    /// Records that the `backup` directory is missing, or a failure that good deliveries of other
-    /// files have followed.
-    fn add_delivery_failure(&self, record: &mut TaskRecord) -> Result<(), Error> {
+    /// Adds what only the snapshots of a `backup` directory know.
+    fn add_facts_of_directory(&self, record: &mut TaskRecord) -> Result<(), Error> {
+        let (catalog, node) = (self.catalog, &self.node.name);
+        let Some(newest) = directories::newest(catalog, node, |_| true)? else { return Ok(()) };
+
         if !self.has_backup_entry() {
             record.failed = Some("its `backup` directory is missing: make it again".into());
         }
-        if record.failed.is_some() {
-            return Ok(());
+        if record.failed.is_none()
+            && let Some(failure) = directories::open_failures(catalog, &newest).pop()
+        {
+            record.failed = Some(format!("since {}, {}", failure.snapshot, failure.describe()));
+            record.ended = Timestamp::from_second(failure.at).ok().map(timestamp);
         }
 
-        let recent = deliveries::recent(self.catalog, &self.node.name)?;
-        if let Some(failed) = open_failures(&recent).next() {
-            let name = failed.manifest.name();
-            let why = complaint(&failed.manifest).unwrap_or_default();
-            let end = match failed.command() {
-                Some(_) => "its command succeeds",
-                None => "its files arrive again",
-            };
-            record.failed = Some(format!(
-                "{name} stays a failure until {end}, or `keepfs backup forget` drops it; it is \
-                 {why}"
-            ));
-            record.ended = Some(failed.manifest.finished.clone());
+        if let Some(good) = &mut record.good {
+            good.at = self.manifest(&good.snapshot)?.last_written().to_owned();
         }
+        let size = |facts: &WholeDirectory| (newest.bytes, facts.files);
+        record.directory = newest.whole_directory.as_ref().map(size);
+
+        let recent = newest_first(catalog, node)?.take(DIRECTORY_SNAPSHOTS_READ_MAX);
+        let last_run =
+            recent.filter_map(|(_, it)| it.whole_directory).find(|it| it.command.is_some());
+        let lacks_flag = last_run.is_some_and(|it| it.lacks_flag);
+        let awaits_review = directories::unreviewed_parts(catalog, node)?.next().is_some();
+
+        let advice = [(awaits_review, UNREVIEWED_PARTS), (lacks_flag, LACKS_FLAG)];
+        let advice = advice.into_iter().filter_map(|(applies, it)| applies.then(|| it.to_owned()));
+        record.warning =
+            record.warning.take().into_iter().chain(advice).reduce(|all, it| all + "; " + &it);
         Ok(())
     }
 
@@ -243,8 +256,8 @@ pub fn inodes_to_watch(backup_dir: &BackupDir, catalog: &dyn Catalog, node: &Nod
 
     let tree = backup_dir.0.tree();
     let backup = tree.lookup(node.directory, b"backup").ok().and_then(|it| tree.attributes(it));
-    let is_delivered = backup.is_some_and(|it| it.is_directory());
-    let count = if is_delivered { DELIVERIES_COMPARED_MAX } else { RECENT_SNAPSHOTS };
+    let is_directory = backup.is_some_and(|it| it.is_directory());
+    let count = if is_directory { DIRECTORY_SNAPSHOTS_READ_MAX } else { RECENT_SNAPSHOTS };
 
     let newest = names.iter().rev().take(count);
     newest.flat_map(|name| tree.lookup(snapshots, name.as_bytes())).chain([snapshots]).collect()

@@ -56,7 +56,7 @@ pub(super) fn content(call: &Call) -> Reply {
     let (PathQuery { path }, view) = (call.query()?, View::of(call));
     let ino = view.open_file(&path)?;
     // The extra bytes complete a character that crosses the limit.
-    let bytes = view.tree.read(ino, 0, TEXT_BYTES_MAX + 4)?;
+    let bytes = view.tree.read_unmarked(ino, 0, TEXT_BYTES_MAX + 4)?;
     let text = leading_text(&bytes);
     let shown = text.map_or(bytes.len().min(HEX_BYTES_MAX), str::len);
     reply::json(&Content {
@@ -86,7 +86,7 @@ pub(super) fn download(call: &Call) -> Reply {
     let (Download { path, zxid }, view) = (call.query()?, View::of(call));
     let bytes = match zxid {
         Some(zxid) => read_past(call, &view, &path, zxid)?,
-        None => view.tree.read(view.open_file(&path)?, 0, usize::MAX)?,
+        None => view.tree.read_unmarked(view.open_file(&path)?, 0, usize::MAX)?,
     };
     reply::download(path.names().next_back().unwrap_or_default(), bytes.into())
 }
@@ -103,5 +103,5 @@ fn read_past(call: &Call, now: &View, path: &TreePath, zxid: Zxid) -> Result<Vec
     let may_read =
         |ino: &Ino| now.as_history_viewer(|it| it.may(Viewer::READ, *ino, &past, &now.tree));
     let ino = then.open_file(path).ok().filter(may_read).ok_or_else(missing)?;
-    Ok(then.tree.read(ino, 0, usize::MAX)?)
+    Ok(then.tree.read_unmarked(ino, 0, usize::MAX)?)
 }

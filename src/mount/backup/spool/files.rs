@@ -1,7 +1,7 @@
-//! Local storage for the files of a spooled backup. Their data is on this host's disk, not in the
-//! tree.
+//! The files of a mount whose data is on this host's disk, or in snapshots, and not in the tree.
 
-use crate::tree::Ino;
+use super::local::{Holds, Local};
+use crate::tree::{Attributes, Ino, MarkedSize, Time};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 /// The spool's directory for spilled files.
 pub(super) const SPILLED: &str = "spilled";
@@ -22,24 +23,38 @@ pub struct Spool {
     unlinked: Mutex<BTreeSet<Ino>>,
 }
 
-/// The local file that holds the data of one inode.
+/// The local copy of the data of one inode.
 pub struct SpoolFile {
     pub path: PathBuf,
     /// The size in bytes, cached to avoid disk access.
     pub size: AtomicU64,
     /// Whether it lacks a write since it was last emptied.
     pub(crate) is_flawed: AtomicBool,
-    /// Whether it was last opened for writing with `O_APPEND` while it was empty.
-    pub(crate) is_appended: AtomicBool,
     /// Whether it is spilled, and nobody seems to be working on it.
     pub(super) is_left: AtomicBool,
+    pub(crate) local: Mutex<Local>,
+    pub(super) shown: Mutex<Shown>,
+}
+
+/// What `stat` needs of a spooled file. Its lock is never held for long.
+#[derive(Default)]
+pub(super) struct Shown {
+    /// Whether the size of the local copy takes the place of an outdated one in the mark.
+    pub has_size: bool,
+    /// Whether it does so even if the mark looks current, as for a removed file.
+    pub is_detached: bool,
+    /// The change time from before the mark of its last snapshot. `tar` fails on a file whose
+    /// change time moves while it reads.
+    pub ctime: Option<Time>,
+    /// When the tree was last told of a write. `None` if the next write must tell it.
+    pub stamped: Option<Instant>,
 }
 
 impl Spool {
-    /// Registers `ino` as spooled in `directory`. The local file is created when it is first
-    /// opened.
-    pub fn add(&self, ino: Ino, directory: &Path) -> Arc<SpoolFile> {
-        self.insert(ino, SpoolFile::new(ino, directory))
+    /// Returns the file of `ino`, and registers it in `directory` if it is new. The local file is
+    /// created when it is first opened.
+    pub(crate) fn add(&self, ino: Ino, directory: &Path, holds: Holds) -> Arc<SpoolFile> {
+        self.get(ino).unwrap_or_else(|| self.insert(ino, SpoolFile::new(ino, directory, holds)))
     }
 
     /// Registers the files that an earlier daemon has left in `directory`, and returns their
@@ -49,7 +64,7 @@ impl Spool {
             let ino = Ino(entry.file_name().to_str()?.parse().ok()?);
             let size = entry.metadata().ok().filter(fs::Metadata::is_file)?.len();
 
-            self.add(ino, directory).size.store(size, Ordering::Release);
+            self.add(ino, directory, Holds::Found).set_size(size);
             Some(ino)
         };
 
@@ -66,6 +81,25 @@ impl Spool {
         file.inspect(|file| drop(fs::remove_file(&file.path)));
     }
 
+    /// Deletes a file that nobody uses, if `is_unneeded` agrees. Returns whether it is gone. Blocks
+    /// on the disk.
+    pub(super) fn delete_if(&self, ino: Ino, is_unneeded: impl FnOnce(Holds) -> bool) -> bool {
+        let mut files = self.files.write();
+        let Some(file) = files.get(&ino) else { return true };
+        if Arc::strong_count(file) > 1 || !is_unneeded(file.local.lock().holds) {
+            return false;
+        }
+
+        // The name must be free before the file can be registered again. The descriptor keeps the
+        // slow part, which frees the blocks, for after the lock.
+        let blocks = File::open(&file.path);
+        let _ = fs::remove_file(&file.path);
+        files.remove(&ino);
+        drop(files);
+        drop(blocks);
+        true
+    }
+
     pub(crate) fn spilled(&self, ino: Ino) -> Option<Arc<SpoolFile>> {
         self.get(ino).filter(|file| file.is_spilled())
     }
@@ -80,11 +114,12 @@ impl Spool {
         self.files.read().get(&ino).cloned()
     }
 
-    /// Returns the files spooled in `directory` that have not been unlinked.
-    pub fn linked_in(&self, directory: &Path) -> BTreeSet<Ino> {
-        let (unlinked, files) = (self.unlinked.lock(), self.files.read());
-        let inside = files.iter().filter(|(_, file)| file.path.starts_with(directory));
-        inside.map(|(ino, _)| *ino).filter(|ino| !unlinked.contains(ino)).collect()
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.read().is_empty()
+    }
+
+    pub(super) fn inodes(&self) -> Vec<Ino> {
+        self.files.read().keys().copied().collect()
     }
 
     /// Records that this mount has removed the last link of each inode.
@@ -94,29 +129,51 @@ impl Spool {
 
     /// Deletes the unlinked files that are no longer open. Blocks on the disk.
     pub fn sweep(&self) {
-        let mut closed = Vec::new();
-        self.unlinked.lock().retain(|ino| {
-            let mut files = self.files.write();
-            let is_open = files.get(ino).is_some_and(|file| Arc::strong_count(file) > 1);
-            if !is_open {
-                closed.extend(files.remove(ino));
+        let mut unlinked = std::mem::take(&mut *self.unlinked.lock());
+        unlinked.retain(|ino| !self.delete_if(*ino, |_| true));
+        self.mark_unlinked(unlinked);
+    }
+
+    /// Gives the attributes of a spooled file the size and the change time that this mount shows.
+    pub(crate) fn show(&self, attributes: &mut Attributes) {
+        if attributes.size > 0 {
+            return;
+        }
+
+        let marked = attributes.marked_size;
+        let mut size = marked.map(|(MarkedSize::Stored(it) | MarkedSize::Outdated(it))| it);
+        if let Some(file) = self.get(attributes.ino) {
+            let shown = file.shown.lock();
+            let is_current = matches!(marked, Some(MarkedSize::Stored(_)));
+            if shown.has_size && !is_current || shown.is_detached {
+                size = Some(file.size());
             }
-            is_open
-        });
-        // A file that cannot be deleted now is deleted later with its directory.
-        closed.iter().for_each(|file| drop(fs::remove_file(&file.path)));
+            attributes.ctime = shown.ctime.unwrap_or(attributes.ctime);
+        }
+
+        attributes.size = size.unwrap_or(0);
+        attributes.stored = size.unwrap_or(attributes.stored);
     }
 }
 
 impl SpoolFile {
-    pub(super) fn new(ino: Ino, directory: &Path) -> SpoolFile {
-        let path = directory.join(ino.0.to_string());
+    pub(super) fn new(ino: Ino, directory: &Path, holds: Holds) -> SpoolFile {
+        let is_new = holds == Holds::Unstored;
+        let has_size = holds != Holds::Nothing;
+        let mut local = Local::default();
+        local.holds = holds;
+
         SpoolFile {
-            path,
+            path: directory.join(ino.0.to_string()),
             size: 0.into(),
             is_flawed: false.into(),
-            is_appended: false.into(),
             is_left: false.into(),
+            local: Mutex::new(local),
+            shown: Mutex::new(Shown {
+                has_size,
+                stamped: is_new.then(Instant::now),
+                ..Shown::default()
+            }),
         }
     }
 
@@ -130,13 +187,27 @@ impl SpoolFile {
 
     /// Opens the file for reading and writing, creating it if its size is zero. Blocks on the disk.
     pub fn open(&self) -> io::Result<File> {
-        make_directory(self.directory())?;
         let mut options = File::options();
-        options.read(true).write(true).create(self.size() == 0).mode(0o600).open(&self.path)
+        options.read(true).write(true).create(self.size() == 0).mode(0o600);
+
+        options.open(&self.path).or_else(|_| {
+            make_directory(self.directory())?;
+            options.open(&self.path)
+        })
+    }
+
+    /// Syncs the local copy if there is one. Blocks on the disk.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let has_copy = self.local.lock().holds != Holds::Nothing;
+        if has_copy { self.open()?.sync_data() } else { Ok(()) }
     }
 
     pub fn size(&self) -> u64 {
         self.size.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_size(&self, size: u64) {
+        self.size.store(size, Ordering::Release);
     }
 }
 

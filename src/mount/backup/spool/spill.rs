@@ -5,6 +5,7 @@
 
 use super::SpooledBackups;
 use super::files::{SPILLED, SpoolFile};
+use super::local::Holds;
 use crate::mount::MountCore;
 use crate::mount::backup::is_loose_file;
 use crate::mount::kernel::errno;
@@ -95,7 +96,7 @@ impl SpooledBackups {
         self.check_spilled_limits(ino, node).inspect_err(|_| self.note_cut(ino))?;
 
         let directory = self.spool.as_ref().ok_or(Errno::EFBIG)?.join(SPILLED);
-        let file = SpoolFile::new(ino, &directory);
+        let file = SpoolFile::new(ino, &directory, Holds::Unstored);
         file.is_flawed.store(self.is_cut(ino), Ordering::Relaxed);
         let content = self.core.cluster.tree().read(ino, 0, usize::MAX);
         let content = content.map_err(errno::of_refusal)?;
@@ -149,5 +150,15 @@ impl MountCore {
         let answer = self.cluster.submit_and_wait(session, command);
         self.invalidation.indeterminate.end_unrequested();
         answer.map(drop).map_err(errno::of_failure)
+    }
+
+    /// Like [`MountCore::submit_unrequested`], but does not wait, and does nothing without a session.
+    pub(super) fn submit_unrequested_later(self: &Arc<Self>, command: Command) {
+        let Some(session) = self.cluster.session() else { return };
+
+        let core = Arc::clone(self);
+        self.invalidation.indeterminate.begin_unrequested();
+        let done = move |_| core.invalidation.indeterminate.end_unrequested();
+        self.cluster.submit(session, command, Box::new(done));
     }
 }

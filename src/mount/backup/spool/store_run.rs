@@ -1,8 +1,8 @@
 //! The state of one run of `keepfs backup store` in a `backup` directory, and what it means for the
 //! snapshots of that directory.
 
+use super::emptying::Start;
 use crate::backup_api::delivered_files::CommandHash;
-use crate::backup_api::streams::StoredStream;
 use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::procfs::pidfd::has_exited;
 use crate::procfs::processes;
@@ -26,6 +26,7 @@ pub(super) struct RunId {
 pub(super) struct StoreRun {
     pub number: u64,
     pub command: CommandHash,
+    pub start: Start,
     /// Set while `store` waits for its command or for the snapshot.
     pub holder: Option<Holder>,
     /// The command's process, if the daemon can see it.
@@ -76,6 +77,9 @@ pub(super) struct RunFacts {
     pub id: Option<RunId>,
     pub command: Option<CommandHash>,
     pub failure: Option<String>,
+    /// Whether an earlier snapshot of the run is suspect.
+    pub follows_failure: bool,
+    pub lacks_flag: bool,
     /// Whether the snapshot records the end of the run, so that a flaw needs one even without
     /// files.
     pub is_end: bool,
@@ -86,6 +90,7 @@ impl StoreRun {
         StoreRun {
             number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             command,
+            start: Start::Keep,
             holder,
             process: None,
             leftovers: Vec::new(),
@@ -132,25 +137,32 @@ impl StoreRun {
         }
     }
 
-    pub fn facts(&self, node: Ino, has_file: bool) -> RunFacts {
-        let is_end = self.phase == Phase::Ending;
-        let no_file = (is_end && self.stored.is_none() && !has_file).then(|| NO_FILE.to_owned());
+    /// The directory may have a file, and the run may have written one.
+    pub fn facts(&self, node: Ino, has_file: bool, has_written: bool) -> RunFacts {
+        let is_end = self.is_ending();
+        let is_fruitless = !has_file || !has_written && self.start != Start::Keep;
+        let no_file = (is_end && self.stored.is_none() && is_fruitless).then(|| NO_FILE.to_owned());
         let failure = self.failure.clone().or(no_file);
 
         // A good snapshot of the command would end the failure of an earlier part of this run.
         let follows_failure = self.stored.as_ref().is_some_and(|it| it.flaw.is_some());
         let command = (failure.is_some() || !follows_failure).then_some(self.command);
 
-        RunFacts { id: Some(self.id(node)), command, failure, is_end }
+        let lacks_flag = self.start == Start::KeepAndWarn;
+        RunFacts { id: Some(self.id(node)), command, failure, follows_failure, lacks_flag, is_end }
+    }
+
+    pub fn is_ending(&self) -> bool {
+        self.phase == Phase::Ending
     }
 
     pub fn id(&self, node: Ino) -> RunId {
         RunId { node, number: self.number }
     }
 
-    pub fn note_snapshot(&mut self, stored: StoredStream, bytes: u64) {
+    pub fn note_snapshot(&mut self, snapshot: RunSnapshot) {
         if self.stored.as_ref().is_none_or(|it| it.flaw.is_none()) {
-            self.stored = Some(RunSnapshot { name: stored.snapshot, bytes, flaw: stored.flaw });
+            self.stored = Some(snapshot);
         }
     }
 

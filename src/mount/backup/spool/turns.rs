@@ -34,7 +34,7 @@ impl SpooledBackups {
         let mut turns = self.turns.lock();
         if turns.threads < SPOOL_THREADS_MAX {
             let this = Arc::downgrade(self);
-            match self.core.threads.spawn_blocking("keepfs-delivery", move || run(&this)) {
+            match self.core.threads.spawn_blocking("keepfs-snapshot", move || run(&this)) {
                 Ok(()) => turns.threads += 1,
                 Err(error) if turns.threads == 0 => return Err(error),
                 Err(_) => {}
@@ -56,7 +56,10 @@ impl SpooledBackups {
 
 fn run(this: &Weak<SpooledBackups>) {
     while let Some(Turn { mut worker, due }) = this.upgrade().and_then(|it| it.next_turn()) {
-        if !Shutdown::current().sleep(due.saturating_duration_since(Instant::now())) {
+        let shutdown = Shutdown::current();
+        let pause = due.saturating_duration_since(Instant::now());
+        let _ = shutdown.recv_timeout(&worker.backup.wake.1, pause);
+        if shutdown.is_stopping() {
             return;
         }
 

@@ -87,7 +87,7 @@ impl BackupControls {
             Err(errno) => reply.error(errno),
         });
         match *file {
-            COMMIT => self.spool.commit(node, done),
+            COMMIT => self.spool.commit(caller, node, done),
             _ => streams.order(node, file, data, done),
         }
     }

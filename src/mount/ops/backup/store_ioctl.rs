@@ -8,6 +8,7 @@ use super::await_request;
 use crate::backup_api::delivered_files::CommandHash;
 use crate::backup_api::streams::describe_failure;
 use crate::limits::STORE_LEFTOVERS_MAX;
+use crate::mount::backup::spool::emptying::{Start, StoreFlag};
 use crate::mount::backup::spool::store_run::RunSnapshot;
 use crate::mount::backup::spool::store_runs::Obstacle;
 use crate::mount::{Caller, Mount};
@@ -27,6 +28,7 @@ type Buffer = [u8; 8192];
 const BEGIN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe0);
 const ATTACH: Opcode = opcode::none(b'k', 0xe1);
 const END: Opcode = opcode::read_write::<Buffer>(b'k', 0xe2);
+const PLAN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe3);
 /// A reply has this many characters of a flaw. JSON needs up to six bytes for one.
 const FLAW_CHARS_MAX: usize = 1000;
 
@@ -54,6 +56,11 @@ pub(crate) fn begin_run(
     command: CommandHash,
 ) -> io::Result<Option<Obstacle>> {
     call::<BEGIN, _>(control, &Begin { directory, command })
+}
+
+/// Tells the mount the flag of the run that has begun, and returns how that is to start.
+pub(crate) fn plan_run(control: &File, flag: Option<StoreFlag>) -> io::Result<Start> {
+    call::<PLAN, _>(control, &flag)
 }
 
 /// Declares the calling process to be the run's command. It is safe between `fork` and `exec`.
@@ -119,6 +126,10 @@ impl Mount {
                 self.core.pending.pool.run(move || {
                     answer(reply, spool.begin_run(caller, fh, Ino(directory), command));
                 });
+            }
+            PLAN => {
+                let start = decode(data).and_then(|flag| spool.plan_run(fh, flag));
+                answer(reply, start.ok_or(Errno::ESRCH));
             }
             ATTACH => self.core.pending.pool.run(move || {
                 spool.attach_to_run(caller, fh);

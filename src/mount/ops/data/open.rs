@@ -122,7 +122,7 @@ impl Mount {
             return self.open_text(ino, flags, Text::new(dotlocks::ALIVE.into()), reply);
         }
         if self.spool.is_spooled(&attributes) {
-            return self.spool.open(caller, attributes, flags, OpenReply::Open(reply));
+            return self.spool.open(caller, (attributes, false), flags, OpenReply::Open(reply));
         }
         if !writes_only && self.core.handles.is_truncation_deferred_by(ino, caller.pid) {
             return self.open_after_truncation(caller, attributes, flags, reply);
@@ -457,7 +457,7 @@ impl Mount {
             HandleKind::Spooled(open) if handle.opener == caller.pid => {
                 let open = Arc::clone(open);
                 self.core.pending.pool.run(move || {
-                    open.busy.iter().for_each(|busy| busy.0.closed_by(caller.pid));
+                    open.closed_by(caller.pid);
                     mount.locks.unlock_at_flush(caller, ino, owner, || reply.ok());
                 });
             }

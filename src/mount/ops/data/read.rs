@@ -164,7 +164,11 @@ impl Mount {
         if self.sees_truncation(ino, fh) {
             return reply.error(Errno::ENXIO);
         }
-        let found = match self.core.view.spooled.get(ino).map(|spooled| spooled.size()) {
+        let spooled_size = match self.core.handles.get(fh).as_ref().map(|it| &it.kind) {
+            Some(HandleKind::Spooled(open)) => Some(open.size()),
+            _ => self.core.view.spooled.get(ino).map(|spooled| spooled.size()),
+        };
+        let found = match spooled_size {
             Some(size) => Ok((offset < size).then_some(if hole { size } else { offset })),
             None => {
                 let own = self.core.handles.get(fh).and_then(|it| self.private_content(&it, None));

@@ -35,7 +35,7 @@ impl Mount {
         reply: WriteReply,
     ) {
         let Some(handle) = self.core.handles.get(fh) else { return reply.error(Errno::EIO) };
-        if let Err(errno) = self.spool.admit_write(&handle) {
+        if let Err(errno) = self.spool.admit_write(caller, &handle) {
             return self.fail_write(&handle, errno, reply);
         }
 
@@ -102,7 +102,9 @@ impl Mount {
                 reply.error(Errno::EIO);
             }
             HandleKind::Spooled(open) => {
-                let written = (args.offset, args.data.to_vec());
+                // The kernel's idea of the end can be that of another host's version.
+                let appends = args.flags & libc::O_APPEND != 0 && !is_written_back;
+                let written = ((!appends).then_some(args.offset), args.data.to_vec());
                 self.spool.write(caller, open.clone(), written, reply);
             }
             HandleKind::BackupControl(target) => {

@@ -1,0 +1,44 @@
+//! Reads what the snapshots of a node say about its `backup` directory.
+
+use super::{Catalog, newest_first};
+use crate::backup::model::manifest::Manifest;
+use crate::backup::model::whole_directory::OpenFailure;
+use crate::error::Error;
+
+/// Returns the newest snapshot of the node's `backup` directory for which `is_wanted` holds.
+pub(crate) fn newest(
+    catalog: &dyn Catalog,
+    node: &str,
+    is_wanted: impl Fn(&Manifest) -> bool,
+) -> Result<Option<Manifest>, Error> {
+    let mut all = newest_first(catalog, node)?.map(|(_, manifest)| manifest);
+    Ok(all.find(|it| it.directory && !it.is_outsider() && is_wanted(it)))
+}
+
+/// Returns the failures that were open at a snapshot, and whose snapshots no operator has
+/// forgotten.
+pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFailure> {
+    let is_forgotten = |failure: &OpenFailure| {
+        read(catalog, &at.host, &failure.snapshot).is_some_and(|it| it.is_forgotten())
+    };
+
+    let all = at.whole_directory.iter().flat_map(|it| &it.failures);
+    all.filter(|it| !is_forgotten(it)).cloned().collect()
+}
+
+/// Returns the parts that [await a review](Manifest::awaits_review), oldest first. They precede the
+/// snapshots of the whole directory.
+pub(crate) fn unreviewed_parts(
+    catalog: &dyn Catalog,
+    node: &str,
+) -> Result<impl Iterator<Item = Manifest>, Error> {
+    let names = catalog.shared_snapshots(node)?;
+    let oldest_first = (0..names.len()).filter_map(move |at| read(catalog, node, &names[at]));
+
+    let earlier = oldest_first.take_while(|it| it.whole_directory.is_none());
+    Ok(earlier.filter(Manifest::awaits_review))
+}
+
+fn read(catalog: &dyn Catalog, node: &str, name: &str) -> Option<Manifest> {
+    Manifest::from_json(&catalog.manifest(node, name).ok()?).ok()
+}

@@ -1,0 +1,95 @@
+//! Decides whether a run of `keepfs backup store` starts in an empty directory.
+//!
+//! While the directory holds only what one command line has written, it has a *label* with the hash
+//! of that line. The label is corrected before each addition, so it also holds after a crash.
+
+use super::{SpooledBackups, node_of};
+use crate::backup_api::delivered_files::CommandHash;
+use crate::tree::{Command, Ino, Tree, XattrMode};
+use serde::{Deserialize, Serialize};
+
+pub(super) const LABEL: &[u8] = b"user.keepfs-left-by";
+
+/// The flag of `keepfs backup store`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum StoreFlag {
+    Add,
+    Replace,
+}
+
+/// What a run does with the files that it finds.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Start {
+    Empty,
+    Keep,
+    /// They are not its own, and no flag says what is wanted.
+    KeepAndWarn,
+}
+
+impl Start {
+    pub(super) fn of(flag: Option<StoreFlag>, has_only_own_files: bool) -> Start {
+        match (flag, has_only_own_files) {
+            (Some(StoreFlag::Add), _) => Start::Keep,
+            (Some(StoreFlag::Replace), _) | (None, true) => Start::Empty,
+            (None, false) => Start::KeepAndWarn,
+        }
+    }
+}
+
+/// Returns whether a directory holds nothing but what `command` has left.
+pub(super) fn holds_only_files_of(tree: &Tree, directory: Ino, command: CommandHash) -> bool {
+    let is_labeled = tree.xattr(directory, LABEL).is_ok_and(|it| it == label_of(command));
+    let mut pending = vec![directory];
+
+    // What was written without a mount has not removed the label.
+    while let Some(next) = pending.pop() {
+        let Some(entry) = tree.attributes(next) else { continue };
+        if !is_labeled && next != directory || entry.is_file() && entry.size > 0 {
+            return false;
+        }
+        pending.extend(tree.entry_inodes(next));
+    }
+    true
+}
+
+fn label_of(command: CommandHash) -> Vec<u8> {
+    serde_json::to_vec(&command).expect("a hash is plain data")
+}
+
+impl SpooledBackups {
+    /// Corrects the label ahead of the session's next command, which adds or writes. Never blocks.
+    pub(super) fn update_label(&self, directory: Ino) {
+        let tree = self.core.cluster.tree();
+        let node = node_of(&tree, directory);
+        let label = tree.xattr(directory, LABEL).ok();
+        drop(tree);
+
+        let wanted = node.and_then(|it| self.command_that_has_emptied(it)).map(label_of);
+        let Some(session) = self.core.cluster.session().filter(|_| wanted != label) else { return };
+
+        let (ino, name) = (directory, LABEL.into());
+        let command = match wanted {
+            Some(it) => Command::SetXattr { ino, name, value: it.into(), how: XattrMode::Set },
+            None => Command::RemoveXattr { ino, name },
+        };
+        self.core.cluster.submit(session, command, Box::new(drop));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// B63
+    #[test]
+    fn a_run_without_a_flag_removes_only_its_own_files() {
+        for (flag, has_only_own_files, expected) in [
+            (None, true, Start::Empty),
+            (None, false, Start::KeepAndWarn),
+            (Some(StoreFlag::Add), true, Start::Keep),
+            (Some(StoreFlag::Replace), false, Start::Empty),
+        ] {
+            assert_eq!(Start::of(flag, has_only_own_files), expected, "{flag:?}");
+        }
+    }
+}

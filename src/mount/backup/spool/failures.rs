@@ -1,0 +1,181 @@
+//! Works out which files a failure concerns, and gives them their stand-ins.
+
+use super::items::{Item, Source, path_of};
+use super::state::Changes;
+use super::stored::StoredFiles;
+use super::verdict::Verdict;
+use crate::backup_api::delivered_files::NameHash;
+use crate::backup_api::directory::{NewFailure, Work};
+use crate::cluster::health::paths::public_name;
+use crate::tree::{Ino, StoredData, Time, Tree};
+use foldhash::HashSet;
+use std::collections::BTreeSet;
+use std::io;
+
+const INTERRUPTED: &str = "keepfs was stopped before it was stored";
+const ABANDONED: &str = "the host that wrote it went away before it was stored";
+const LOST: &str = "no snapshot has its data any more";
+
+/// Fills in the written names and the failures of a snapshot's [`Work`], and updates the marks of
+/// its items.
+pub(super) struct Judge<'a, 't> {
+    pub tree: &'t Tree,
+    pub items: &'a mut [Item<'t>],
+    pub changes: &'a Changes,
+    pub verdict: &'a Verdict,
+    /// Reads the catalog at its first call.
+    pub stored: &'a dyn Fn() -> io::Result<&'a StoredFiles>,
+    pub work: &'a mut Work,
+}
+
+/// The files of one failure.
+#[derive(Default)]
+struct Concerned {
+    names: Vec<NameHash>,
+    /// The one that was written last, and its time.
+    last: Option<(Time, Ino)>,
+}
+
+impl Judge<'_, '_> {
+    /// Judges the files that this mount has written.
+    pub fn own_files(&mut self) -> io::Result<()> {
+        let Changes { opened, interrupted, .. } = self.changes;
+        let has_failed =
+            |ino| self.verdict.failure.is_some() && !self.verdict.spared.contains(&ino);
+        let times_of_writes = self.times_of_writes();
+        let mut failed = Concerned::default();
+        let mut stopped = Concerned::default();
+
+        for position in 0..self.items.len() {
+            let Item { attributes, ref file, .. } = self.items[position];
+            let opened = opened.get(&attributes.ino).filter(|_| file.is_some());
+            let is_changed = opened.is_some_and(|it| it.is_changed);
+            let was_stopped = file.is_some() && interrupted.contains(&attributes.ino);
+
+            if let Some(opened) = opened.filter(|_| has_failed(attributes.ino)) {
+                // `gzip` and `cp -p` give a file the time of another, which may be cut.
+                let is_finished =
+                    opened.has_own_time && !times_of_writes.contains(&attributes.mtime);
+                failed.add(self.items, position);
+                if is_changed {
+                    self.set_failed(position, !is_finished)?;
+                }
+            } else if is_changed {
+                self.work.written.push(NameHash::of(&path_of(self.items, position)));
+                self.set_failed(position, false)?;
+            } else if was_stopped && !self.is_in_good_snapshot(position)? {
+                stopped.add(self.items, position);
+                self.set_failed(position, true)?;
+            }
+        }
+
+        for (ino, opened) in opened {
+            let last_name = opened.removed.map(|(name, _)| name);
+            if has_failed(*ino) {
+                failed.names.extend(last_name);
+            } else if opened.is_changed {
+                self.work.written.extend([opened.name].into_iter().chain(last_name));
+            }
+        }
+
+        if let Some(reason) = &self.verdict.failure {
+            self.add_failure(reason, failed, 0);
+        }
+        if stopped.last.is_some() || self.changes.was_interrupted && interrupted.is_empty() {
+            self.add_failure(INTERRUPTED, stopped, 0);
+        }
+        Ok(())
+    }
+
+    /// Returns the times that the writes themselves have given to files.
+    fn times_of_writes(&self) -> BTreeSet<Time> {
+        let written =
+            self.changes.opened.iter().filter(|(_, it)| it.is_changed && !it.has_own_time);
+        let times = written.filter_map(|(ino, opened)| match opened.removed {
+            Some((_, mtime)) => Some(mtime),
+            None => self.tree.attributes(*ino).map(|it| it.mtime),
+        });
+        times.collect()
+    }
+
+    /// A file is stored before it gets its mark, which can fail.
+    fn is_in_good_snapshot(&self, position: usize) -> io::Result<bool> {
+        let Item { attributes, file, .. } = &self.items[position];
+        let size = file.as_ref().and_then(|it| it.frozen.as_ref()).map(|it| it.size);
+        let good = (self.stored)()?.last_good(&path_of(self.items, position))?;
+
+        Ok(good.is_some_and(|it| it.mtime == attributes.mtime && Some(it.data.size) == size))
+    }
+
+    fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
+        let path = path_of(self.items, position);
+        let Some(file) = &mut self.items[position].file else { return Ok(()) };
+        let mark = &mut file.mark;
+
+        mark.stand_in = match mark.stand_in {
+            _ if !has_failed => None,
+            None => (self.stored)()?.last_good(&path)?.or(mark.stored.filter(|_| !mark.has_failed)),
+            earlier => earlier,
+        };
+        mark.has_failed = has_failed;
+        Ok(())
+    }
+
+    /// Judges the files whose data this mount cannot get. Each is reported once. `lost` is the
+    /// stored data that no snapshot has.
+    pub fn absent_files(&mut self, lost: &HashSet<StoredData>) -> io::Result<()> {
+        let mut abandoned = Concerned::default();
+        let mut gone = Concerned::default();
+
+        for position in 0..self.items.len() {
+            let mtime = self.items[position].attributes.mtime;
+            let Some(file) = &self.items[position].file else { continue };
+            let (unmarked, concerned) = match file.source {
+                Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
+                Source::Nowhere if !file.mark.has_failed => {
+                    let path = path_of(self.items, position);
+                    ((self.stored)()?.with_time(&path, mtime)?, &mut abandoned)
+                }
+                _ => continue,
+            };
+            if unmarked.is_none() && !file.mark.has_failed {
+                concerned.add(self.items, position);
+            }
+
+            let file = self.items[position].file.as_mut().expect("it is a file");
+            file.source = unmarked.map_or(Source::Nowhere, |it| Source::Snapshot(it.data));
+            file.mark.has_failed = unmarked.is_none();
+            if unmarked.is_some() {
+                file.mark.stored = unmarked;
+                file.mark.writer = None;
+            }
+        }
+
+        // An old failure must not make today's snapshots suspect.
+        if let Some((written, _)) = abandoned.last {
+            let age = Time::of(self.tree.stamp()).seconds().saturating_sub(written.seconds());
+            self.add_failure(ABANDONED, abandoned, age.try_into().unwrap_or(0));
+        }
+        if gone.last.is_some() {
+            self.add_failure(LOST, gone, 0);
+        }
+        Ok(())
+    }
+
+    fn add_failure(&mut self, reason: &str, files: Concerned, age_seconds: u32) {
+        let last = files.last.and_then(|(_, ino)| public_name(self.tree, ino));
+        let last = last.map(|name| format!(" (last file: {name})")).unwrap_or_default();
+
+        let reason = format!("{reason}{last}");
+        self.work.failures.push(NewFailure { reason, age_seconds, names: files.names });
+    }
+}
+
+impl Concerned {
+    fn add(&mut self, items: &[Item<'_>], position: usize) {
+        let attributes = &items[position].attributes;
+
+        self.names.push(NameHash::of(&path_of(items, position)));
+        self.last = self.last.max(Some((attributes.ctime, attributes.ino)));
+    }
+}

@@ -1,0 +1,106 @@
+//! The contents of a `backup` directory at the moment of a snapshot.
+
+use super::SpooledBackups;
+use super::files::SpoolFile;
+use super::local::{FrozenFile, Holds, Whereabouts};
+use crate::tree::{Attributes, DataMark, Ino, Kind, StoredData, Tree};
+use foldhash::HashSet;
+use std::sync::Arc;
+
+/// One name in or below the directory.
+pub(super) struct Item<'a> {
+    pub depth: u32,
+    pub name: &'a [u8],
+    /// The position of its directory among the items.
+    parent: Option<usize>,
+    pub attributes: Attributes,
+    /// Set for the first name of a regular file.
+    pub file: Option<Box<FileItem>>,
+}
+
+pub(super) struct FileItem {
+    pub in_tree: DataMark,
+    /// The mark that it is to have after the snapshot, but for the name of new data.
+    pub mark: DataMark,
+    pub source: Source,
+    /// The local copy, if it is current, and the count of its changes.
+    pub local: Option<(Arc<SpoolFile>, u64)>,
+    /// Set if the local copy is to be sent.
+    pub frozen: Option<FrozenFile>,
+}
+
+/// Where the present data of a file is.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Source {
+    Spool,
+    Snapshot(StoredData),
+    /// It was written without a mount, as by `keepfs file put --cluster`.
+    Tree,
+    /// Its writer has gone away.
+    Nowhere,
+}
+
+impl SpooledBackups {
+    /// Lists a directory recursively. Each directory is followed by its entries, sorted by name.
+    /// The local copies of unstored and of `lacking` data are frozen.
+    pub(super) fn items<'a>(
+        &self,
+        tree: &'a Tree,
+        directory: Ino,
+        lacking: &HashSet<StoredData>,
+    ) -> Vec<Item<'a>> {
+        let list = |directory: Ino, depth: u32, parent: Option<usize>| {
+            let mut entries = Vec::from_iter(tree.entries(directory));
+            entries.sort_unstable_by(|one, other| other.cmp(one));
+            entries.into_iter().map(move |(name, ino)| (name, ino, depth, parent))
+        };
+        let mut pending = Vec::from_iter(list(directory, 0, None));
+        let mut items = Vec::with_capacity(pending.len());
+        let mut linked = HashSet::default();
+
+        while let Some((name, ino, depth, parent)) = pending.pop() {
+            let attributes = tree.attributes(ino).filter(|it| it.kind != Kind::Socket);
+            let Some(attributes) = attributes else { continue };
+            if attributes.is_directory() {
+                pending.extend(list(ino, depth + 1, Some(items.len())));
+            }
+
+            let is_first = attributes.is_file() && (attributes.links == 1 || linked.insert(ino));
+            let file = is_first.then(|| Box::new(self.file_item(tree, &attributes, lacking)));
+            items.push(Item { depth, name, parent, attributes, file });
+        }
+        items
+    }
+
+    fn file_item(&self, tree: &Tree, file: &Attributes, lacking: &HashSet<StoredData>) -> FileItem {
+        let in_tree = tree.data_mark(file.ino);
+        let spooled = self.core.view.spooled.get(file.ino);
+        let mut local = spooled.as_ref().map(|it| it.local.lock());
+        let holds = local.as_ref().map_or(Holds::Nothing, |it| it.holds);
+
+        let (source, has_copy) = match holds.whereabouts(in_tree, self.id) {
+            _ if file.size > 0 => (Source::Tree, false),
+            Whereabouts::Here => (Source::Spool, true),
+            Whereabouts::Cached(data) if lacking.contains(&data) => (Source::Spool, true),
+            Whereabouts::Cached(data) => (Source::Snapshot(data), true),
+            Whereabouts::InSnapshot(data) => (Source::Snapshot(data), false),
+            Whereabouts::Elsewhere => (Source::Nowhere, false),
+        };
+
+        let copy = spooled.as_ref().zip(local.as_deref_mut()).filter(|_| has_copy);
+        let (local, frozen) = copy.map_or((None, None), |(spooled, local)| {
+            let frozen = (source == Source::Spool).then(|| FrozenFile::new(spooled, local));
+            (Some((Arc::clone(spooled), local.changes)), frozen)
+        });
+        FileItem { in_tree, mark: holds.mark(in_tree, self.id), source, local, frozen }
+    }
+}
+
+/// Returns the path of the item at `position`, from `backup` down.
+pub(super) fn path_of(items: &[Item<'_>], position: usize) -> Vec<u8> {
+    let lineage = std::iter::successors(Some(position), |it| items[*it].parent);
+    let mut names = Vec::from_iter(lineage.map(|it| items[it].name));
+
+    names.reverse();
+    names.join(&b'/')
+}

@@ -1,0 +1,196 @@
+//! Finds and reads the files of a `backup` directory in the snapshots of its node. All of it blocks
+//! on the repository.
+
+use crate::backup_api::directory::{known_blobs, stored_data};
+use crate::backup_api::snapshots::{
+    self, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
+};
+use crate::backup_api::streams::{StreamSource, wait};
+use crate::mount::backup::node_name;
+use crate::tree::{FileVersion, Ino, Kind, StoredData, Time, Tree};
+use foldhash::{HashMap, HashSet};
+use rustix::io::Errno;
+use std::io::{self, Read};
+use std::sync::Arc;
+
+/// The newest snapshot has all data, unless it was made during an upgrade, or is damaged.
+const SEARCHED_MAX: usize = 8;
+
+/// The snapshots of one `backup` directory that are worth a search.
+pub(super) struct StoredFiles {
+    store: Arc<dyn SnapshotStore>,
+    /// Newest first. The last good one is among them.
+    snapshots: Vec<(Snapshot, SnapshotSummary)>,
+}
+
+/// A file in a snapshot.
+#[derive(Clone)]
+pub(super) struct StoredFile {
+    snapshot: Snapshot,
+    entry: SnapshotEntry,
+}
+
+impl StoredFiles {
+    pub fn of(store: &Arc<dyn SnapshotStore>, tree: &Tree, directory: Ino) -> StoredFiles {
+        let node = node_name(tree, directory).unwrap_or_default();
+        let all = tree.parent(directory).and_then(|node| tree.lookup(node, b"snapshots").ok());
+        let all = all.map_or(Vec::new(), |it| snapshots::in_order(tree, it));
+
+        let describe = |(ino, manifest)| {
+            let summary = store.describe(&tree.read(ino, 0, usize::MAX).ok()?)?;
+            summary.is_directory.then(|| (Snapshot { node: node.clone(), manifest }, summary))
+        };
+        let mut newest_first = all.into_iter().rev().filter_map(describe);
+        let mut snapshots = Vec::from_iter(newest_first.by_ref().take(SEARCHED_MAX));
+        if !snapshots.iter().any(|(_, it)| it.is_complete) {
+            snapshots.extend(newest_first.find(|(_, it)| it.is_complete));
+        }
+
+        StoredFiles { store: Arc::clone(store), snapshots }
+    }
+
+    /// Returns the version of `path` in the last good snapshot.
+    pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
+        let good = self.snapshots.iter().find(|(_, it)| it.is_complete);
+        let Some((snapshot, _)) = good else { return Ok(None) };
+
+        Ok(self.at_path(snapshot, path)?.map(|it| it.version()))
+    }
+
+    /// Returns the newest snapshot's version of `path` if it has this time. A file is stored before
+    /// it gets its mark, which can fail.
+    pub fn with_time(&self, path: &[u8], mtime: Time) -> io::Result<Option<FileVersion>> {
+        let Some((snapshot, _)) = self.snapshots.first() else { return Ok(None) };
+
+        Ok(self.at_path(snapshot, path)?.map(|it| it.version()).filter(|it| it.mtime == mtime))
+    }
+
+    /// Opens `data`, which is probably at `path`. Fails with EIO if no snapshot has it.
+    pub fn open_data(&self, data: StoredData, path: &[u8]) -> io::Result<Box<dyn StreamSource>> {
+        let (snapshot, _) = self.snapshots.first().ok_or(Errno::IO)?;
+        let likely = match known_blobs(data) {
+            Some(pieces) => Some(StoredFile::of_blobs(snapshot, path, data.size, pieces)),
+            None => self.at_path(snapshot, path)?.filter(|it| it.version().data == data),
+        };
+
+        match likely {
+            Some(file) => self.open(&file),
+            None => {
+                self.open(self.search([data].into_iter().collect())?.get(&data).ok_or(Errno::IO)?)
+            }
+        }
+    }
+
+    pub fn open(&self, file: &StoredFile) -> io::Result<Box<dyn StreamSource>> {
+        self.store.open(&file.snapshot, &file.entry)
+    }
+
+    /// Returns a file for each of the `wanted` data that a snapshot has.
+    pub fn search(
+        &self,
+        mut wanted: HashSet<StoredData>,
+    ) -> io::Result<HashMap<StoredData, StoredFile>> {
+        let mut found = HashMap::default();
+        let mut seen = HashSet::default();
+
+        for (snapshot, summary) in &self.snapshots {
+            let mut pending = Vec::from_iter([None].into_iter().chain(summary.aside.map(Some)));
+            while !wanted.is_empty()
+                && let Some(directory) = pending.pop()
+            {
+                for entry in self.list(snapshot, directory.as_ref())?.iter() {
+                    let id = entry.pieces.first().copied();
+                    if entry.kind == Kind::Directory && seen.insert(id) {
+                        pending.extend(id.map(Some));
+                    }
+
+                    let data = stored_data(entry.size, &entry.pieces);
+                    if entry.kind == Kind::File && wanted.remove(&data) {
+                        let file = StoredFile { snapshot: snapshot.clone(), entry: entry.clone() };
+                        found.insert(data, file);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn at_path(&self, snapshot: &Snapshot, path: &[u8]) -> io::Result<Option<StoredFile>> {
+        let mut found = None::<SnapshotEntry>;
+        for name in path.split(|byte| *byte == b'/') {
+            if found.as_ref().is_some_and(|it| it.kind != Kind::Directory) {
+                return Ok(None);
+            }
+
+            let listing = self.list(snapshot, found.as_ref().and_then(|it| it.pieces.first()))?;
+            let Ok(at) = listing.binary_search_by(|it| it.name[..].cmp(name)) else {
+                return Ok(None);
+            };
+            found = Some(listing[at].clone());
+        }
+
+        let file = found.filter(|it| it.kind == Kind::File);
+        Ok(file.map(|entry| StoredFile { snapshot: snapshot.clone(), entry }))
+    }
+
+    /// A damaged directory counts as empty, or it would keep every new snapshot from being made.
+    fn list(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>) -> io::Result<Listing> {
+        let cached = self.store.listed(snapshot, directory);
+        match cached.map_or_else(|| self.store.list(snapshot, directory), Ok) {
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => Ok(Listing::default()),
+            listing => listing,
+        }
+    }
+}
+
+impl StoredFile {
+    fn of_blobs(snapshot: &Snapshot, name: &[u8], size: u64, pieces: Vec<[u8; 32]>) -> StoredFile {
+        let entry = SnapshotEntry {
+            name: name.to_vec(),
+            kind: Kind::File,
+            mode: 0,
+            uid: 0,
+            gid: 0,
+            modified: (0, 0),
+            links: 1,
+            shared: None,
+            device: 0,
+            target: Vec::new(),
+            attributes: Vec::new(),
+            size,
+            holes: Vec::new(),
+            pieces,
+            lengths: None,
+        };
+        StoredFile { snapshot: snapshot.clone(), entry }
+    }
+
+    fn version(&self) -> FileVersion {
+        let SnapshotEntry { size, ref pieces, modified: (seconds, nanos), .. } = self.entry;
+        FileVersion { data: stored_data(size, pieces), mtime: Time::new(seconds, nanos) }
+    }
+}
+
+/// Reads a stored file from its start.
+pub(super) struct SourceReader<'a> {
+    pub source: &'a dyn StreamSource,
+    pub offset: u64,
+}
+
+impl Read for SourceReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = (self.source.size() - self.offset).min(buffer.len().min(1 << 20) as u64);
+        if length == 0 {
+            return Ok(0);
+        }
+
+        let bytes = wait(|done| self.source.read(self.offset, length as u32, done))?;
+        buffer
+            .get_mut(..bytes.len())
+            .filter(|it| !it.is_empty())
+            .ok_or(Errno::IO)?
+            .copy_from_slice(&bytes);
+        self.offset += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+}

@@ -1,0 +1,108 @@
+//! The mark of a file in a `backup` directory. The tree has such a file as empty, and the mark says
+//! where its data is.
+//!
+//! To the state machine the mark is an ordinary xattr, so it needs no feature level.
+
+use super::{Ino, Refusal, Time, Tree};
+use bincode::{Decode, Encode};
+
+/// Holds a [`DataMark`] in bincode's standard encoding.
+pub(crate) const DATA_XATTR: &[u8] = b"user.keepfs-data";
+
+/// Names the contents of a file in the snapshots of its node, whatever the file is called there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct StoredData {
+    pub size: u64,
+    /// The number of its blobs.
+    pub blobs: u64,
+    /// The id of its only blob, or else the SHA-256 of the ids of all.
+    pub id: [u8; 32],
+}
+
+/// One version of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct FileVersion {
+    pub data: StoredData,
+    pub mtime: Time,
+}
+
+/// A file without the xattr has the default: only the mount that has created it has its data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct DataMark {
+    /// The last version that is in a snapshot.
+    pub stored: Option<FileVersion>,
+    /// The id of the spool that has changed the file since then.
+    pub writer: Option<u64>,
+    /// Whether work that has failed was the last to write it.
+    pub has_failed: bool,
+    /// The last good version, if that work has overwritten one.
+    pub stand_in: Option<FileVersion>,
+}
+
+/// What `stat` needs of a mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkedSize {
+    Stored(u64),
+    /// The size of the last stored version. A spool has a later one.
+    Outdated(u64),
+}
+
+impl DataMark {
+    pub fn decode(bytes: &[u8]) -> Option<DataMark> {
+        bincode::decode_from_slice(bytes, bincode::config::standard()).ok().map(|(mark, _)| mark)
+    }
+
+    pub fn encode(&self) -> Box<[u8]> {
+        let bytes = bincode::encode_to_vec(self, bincode::config::standard());
+        bytes.expect("a mark is plain data").into()
+    }
+
+    /// Returns the file's present version, or `None` if only a spool has that.
+    pub fn current(&self) -> Option<FileVersion> {
+        self.stored.filter(|_| self.writer.is_none())
+    }
+
+    pub(super) fn size(&self) -> MarkedSize {
+        match self.current() {
+            Some(version) => MarkedSize::Stored(version.data.size),
+            None => MarkedSize::Outdated(self.stored.map_or(0, |it| it.data.size)),
+        }
+    }
+}
+
+impl Tree {
+    pub(crate) fn data_mark(&self, ino: Ino) -> DataMark {
+        let mark = self.inodes.get(ino).and_then(|inode| inode.data_mark());
+        mark.unwrap_or_default()
+    }
+
+    /// Like [`Tree::read`], but refuses a marked file as it does a stream, because its data is not
+    /// in the tree.
+    pub(crate) fn read_unmarked(
+        &self,
+        ino: Ino,
+        offset: u64,
+        length: usize,
+    ) -> Result<Vec<u8>, Refusal> {
+        match self.inodes.get(ino).and_then(|inode| inode.data_mark()) {
+            Some(_) => Err(Refusal::Invalid),
+            None => self.read(ino, offset, length),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_a_mark_is_stable() {
+        let data = StoredData { size: 300, blobs: 1, id: [7; 32] };
+        let stored = Some(FileVersion { data, mtime: Time::new(0, 5) });
+        let mark = DataMark { stored, writer: Some(9), has_failed: true, stand_in: None };
+        let expected = format!("01fb2c0101{}TIME01090100", "07".repeat(32));
+
+        assert_eq!(hex::encode(mark.encode()), expected);
+        assert_eq!(DataMark::decode(&mark.encode()), Some(mark));
+    }
+}
