@@ -12,8 +12,10 @@ use super::model::stored_text::Marker;
 use super::run::status::gauges::HealthGauges;
 use super::run::{ReplyDone, RunReply, as_errno};
 use super::strategy::{StorageOptions, fault_in};
-use crate::backup_api::directory::{DirectoryListing, DirectoryOutcome};
-use crate::backup_api::streams::{RESTORE, StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::backup_api::directory::DirectoryListing;
+use crate::backup_api::streams::{
+    DirectoryOutcome, RESTORE, StreamDone, StreamSink, StreamSource, StreamStore,
+};
 use crate::cluster::Cluster;
 use crate::cluster::metrics::MetricSource;
 use crate::tree::{Ino, Tree};

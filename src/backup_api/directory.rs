@@ -4,7 +4,6 @@
 //! data by its [`StoredData`].
 
 use super::delivered_files::{CommandHash, NameHash};
-use super::streams::StoredStream;
 use crate::tree::{Kind, StoredData};
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -69,8 +68,10 @@ pub enum RemarkKind {
     StandIn,
     /// The snapshot has what failed work has written.
     Failed,
-    /// The directory has its name, but nothing has its data.
-    LeftOut,
+    /// It is left out, because its writer has gone away before its first snapshot.
+    NeverStored,
+    /// It is left out, because no snapshot has its data any more.
+    Lost,
 }
 
 /// What has happened in the directory since its last snapshot.
@@ -106,15 +107,6 @@ pub struct NewFailure {
     pub age_seconds: u32,
     /// The names that were written with it.
     pub names: Vec<NameHash>,
-}
-
-#[derive(Debug, Encode, Decode)]
-pub enum DirectoryOutcome {
-    /// With the name of each [`Data::Follows`] in order, or of none if a replica of 0.1.9 has
-    /// stored the snapshot.
-    Stored(StoredStream, Vec<StoredData>),
-    /// Nothing was stored, because the replica needs this data.
-    Lacks(Vec<StoredData>),
 }
 
 impl DirectoryListing {

@@ -1,7 +1,7 @@
 //! The interface between the mount and the backup service for backup streams and control files.
 
-use super::directory::{DirectoryListing, DirectoryOutcome};
-use crate::tree::Tree;
+use super::directory::DirectoryListing;
+use crate::tree::{StoredData, Tree};
 use bincode::{Decode, Encode};
 use std::io::{self, Read};
 use std::process::ExitStatus;
@@ -33,6 +33,16 @@ pub struct StoredStream {
     pub snapshot: String,
     /// The reason why the snapshot may be incomplete, if any.
     pub flaw: Option<String>,
+}
+
+/// The result of storing a `backup` directory.
+#[derive(Debug, Encode, Decode)]
+pub enum DirectoryOutcome {
+    /// With the name of the data of each file that has followed the listing, or of none if a
+    /// replica of 0.1.9 has stored the snapshot.
+    Stored(StoredStream, Vec<StoredData>),
+    /// Nothing was stored, because the replica needs this data.
+    Lacks(Vec<StoredData>),
 }
 
 /// Describes how a stream's producer failed, for the manifest.

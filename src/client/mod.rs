@@ -183,7 +183,12 @@ impl Files {
                 "it is a backup stream; print it with `keepfs backup restore NODE -`",
             ));
         }
-        tree.read_unmarked(ino, 0, usize::MAX).map_err(refused)
+        if tree.attributes(ino).is_some_and(|it| it.marked_size.is_some()) {
+            return Err(io::Error::other(
+                "it is in a `backup` directory; print it with `keepfs backup restore NODE:/PATH -`",
+            ));
+        }
+        tree.read(ino, 0, usize::MAX).map_err(refused)
     }
 
     /// Returns a directory's entries, sorted by name, or in queue order for a lock directory.

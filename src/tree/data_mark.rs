@@ -3,7 +3,7 @@
 //!
 //! To the state machine the mark is an ordinary xattr, so it needs no feature level.
 
-use super::{Ino, Refusal, Time, Tree};
+use super::{Attributes, Ino, Refusal, Time, Tree};
 use bincode::{Decode, Encode};
 
 /// Holds a [`DataMark`] in bincode's standard encoding.
@@ -24,6 +24,17 @@ pub struct StoredData {
 pub(crate) struct FileVersion {
     pub data: StoredData,
     pub mtime: Time,
+    /// Who may read it. Another user's file at its path must not change that.
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl FileVersion {
+    pub fn of(file: &Attributes, data: StoredData) -> FileVersion {
+        let Attributes { mtime, mode, uid, gid, .. } = *file;
+        FileVersion { data, mtime, mode, uid, gid }
+    }
 }
 
 /// A file without the xattr has the default: only the mount that has created it has its data.
@@ -45,6 +56,13 @@ pub(crate) enum MarkedSize {
     Stored(u64),
     /// The size of the last stored version. A spool has a later one.
     Outdated(u64),
+}
+
+impl MarkedSize {
+    pub fn bytes(self) -> u64 {
+        let (MarkedSize::Stored(bytes) | MarkedSize::Outdated(bytes)) = self;
+        bytes
+    }
 }
 
 impl DataMark {
@@ -98,9 +116,9 @@ mod tests {
     #[test]
     fn the_stored_form_of_a_mark_is_stable() {
         let data = StoredData { size: 300, blobs: 1, id: [7; 32] };
-        let stored = Some(FileVersion { data, mtime: Time::new(0, 5) });
+        let stored = Some(FileVersion { data, mtime: Time::new(0, 5), mode: 4, uid: 5, gid: 6 });
         let mark = DataMark { stored, writer: Some(9), has_failed: true, stand_in: None };
-        let expected = format!("01fb2c0101{}TIME01090100", "07".repeat(32));
+        let expected = format!("01fb2c0101{}fd05003c31d205212604050601090100", "07".repeat(32));
 
         assert_eq!(hex::encode(mark.encode()), expected);
         assert_eq!(DataMark::decode(&mark.encode()), Some(mark));

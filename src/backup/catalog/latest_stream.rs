@@ -22,7 +22,8 @@ impl TreeCatalog {
         host: &str,
         except: &str,
     ) -> Result<Option<(Name, u64)>, Error> {
-        let latest = shown_stream(self.streams(host)?.filter(|it| it.name() != except));
+        let latest =
+            shown_stream(self.streams(host)?.filter(|it| it.has_stream() && it.name() != except));
         Ok(latest.map(|manifest| (manifest.name().into_bytes().into(), manifest.bytes)))
     }
 

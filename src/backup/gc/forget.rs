@@ -86,15 +86,16 @@ fn reason_to_stay(
     let mut newer = all.iter().take_while(is_other);
     let is_superseded = newer.any(|other| stays(other) && other.series() == manifest.series());
     let has_task = tasks.iter().any(|task| !task.is_of_streams() && manifest.is_made_by(task));
+    let is_latest = catalog.latest(node)? == Some(manifest.name());
     Ok(if !all.iter().filter(is_other).any(stays) {
         Some(
             "the node has no other complete snapshot; make another backup first, or use \
              `keepfs backup delete`",
         )
-    } else if catalog.latest(node)? == Some(manifest.name()) {
-        Some("the node's `backup` file reads as it; store another stream first")
-    } else if manifest.whole_directory.is_some() && manifest.is_whole() && !is_superseded {
+    } else if is_latest && manifest.directory {
         Some("the files of the node's `backup` are read from it; make another snapshot first")
+    } else if is_latest {
+        Some("the node's `backup` file reads as it; store another stream first")
     } else if has_task && manifest.is_whole() && !is_superseded {
         Some("it is the last good backup of its task; run the task again, or remove it, first")
     } else {

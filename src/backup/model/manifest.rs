@@ -43,8 +43,8 @@ pub struct Manifest {
     pub expanded: Option<u64>,
     /// The size of the stream, or the total size of all files.
     pub bytes: u64,
-    /// The SHA-256 of the stream, computed while it was written. Without a stream, the id of the root
-    /// tree (restic's `tree`), which covers all content.
+    /// The SHA-256 of the stream, computed while it was written. Without a stream, the id of the
+    /// root tree (restic's `tree`), which covers all content.
     pub sha256: FileId,
     /// The start time, in RFC 3339 and UTC.
     pub started: String,

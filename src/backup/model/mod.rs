@@ -3,6 +3,7 @@
 pub mod credentials;
 pub(crate) mod delivery;
 pub(crate) mod delivery_facts;
+mod directory_snapshot;
 pub mod entry;
 pub(crate) mod identity;
 pub mod manifest;

@@ -1,7 +1,6 @@
 //! What a manifest records of a snapshot of a whole `backup` directory, and how each snapshot takes
 //! over the open failures of the one before.
 
-use super::manifest::Manifest;
 use crate::backup::file_id::FileId;
 use crate::backup_api::delivered_files::{CommandHash, NameHash};
 use crate::backup_api::directory::{Ending, ListedEntry, Work};
@@ -139,32 +138,6 @@ impl Work {
 impl OpenFailure {
     pub fn describe(&self) -> String {
         format!("the files of a failure have not been written again: {}", self.reason)
-    }
-}
-
-impl Manifest {
-    /// Returns whether a release up to 0.1.9 has made it of a `backup` directory. It is then only a
-    /// part of a night.
-    pub(crate) fn is_part(&self) -> bool {
-        self.directory && self.whole_directory.is_none()
-    }
-
-    /// See [`WholeDirectory::extends`].
-    pub(crate) fn extends(&self) -> Option<FileId> {
-        self.whole_directory.as_ref()?.extends
-    }
-
-    /// Returns the time that counts for `alarm`.
-    pub(crate) fn last_written(&self) -> &str {
-        let earlier = self.whole_directory.as_ref().and_then(|it| it.last_written.as_ref());
-        earlier.unwrap_or(&self.finished)
-    }
-
-    /// Returns whether it is a part from outside `keepfs backup store`, whose script may count on
-    /// an empty directory, and no operator has confirmed that it does not.
-    pub(crate) fn awaits_review(&self) -> bool {
-        let command = self.delivery.as_ref().and_then(|it| it.files.command);
-        self.is_part() && command.is_none() && !self.reviewed && !self.is_forgotten()
     }
 }
 

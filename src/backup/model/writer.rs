@@ -50,7 +50,7 @@ pub(crate) fn shown_stream<M: std::borrow::Borrow<Manifest>>(
 ) -> Option<M> {
     let mut outsiders = Vec::new();
     let mut has_own = false;
-    for stream in newest_first.filter(|it| it.borrow().has_stream()) {
+    for stream in newest_first.filter(|it| it.borrow().is_stream()) {
         if stream.borrow().is_outsider() {
             outsiders.push(stream);
         } else if stream.borrow().is_whole() {

@@ -1,8 +1,8 @@
 //! Sends a `backup` directory to a replica of 0.1.9 during a rolling upgrade. Such a replica takes
 //! only a tar archive with the data of all files.
 
-use crate::backup_api::directory::{Data, DirectoryListing, DirectoryOutcome, ListedEntry};
-use crate::backup_api::streams::{StreamSink, wait};
+use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry};
+use crate::backup_api::streams::{DirectoryOutcome, StreamSink, wait};
 use crate::backup_api::tar_header;
 use crate::tree::Kind;
 use std::collections::BTreeMap;

@@ -6,11 +6,13 @@ use crate::backup::catalog::text_files;
 use crate::backup::read::browse::{ListingCache, describe};
 use crate::backup::run::agent;
 use crate::backup::strategy::fault_in;
-use crate::backup_api::directory::{DirectoryListing, DirectoryOutcome};
+use crate::backup_api::directory::DirectoryListing;
 use crate::backup_api::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
-use crate::backup_api::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
+use crate::backup_api::streams::{
+    DirectoryOutcome, StreamDone, StreamSink, StreamSource, StreamStore,
+};
 use crate::cluster::Cluster;
 use crate::cluster::mount_host::is_clone;
 use crate::peers::rpc::call::Dial;

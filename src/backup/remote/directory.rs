@@ -9,10 +9,8 @@ use crate::backup::Backup;
 use crate::backup::access::{Action, Caller, NodeAction};
 use crate::backup::keepalive;
 use crate::backup_api::delivered_files::NameHash;
-use crate::backup_api::directory::{
-    Data, DirectoryListing, DirectoryOutcome, ListedEntry, Remark, Work,
-};
-use crate::backup_api::streams::StreamSink;
+use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, Work};
+use crate::backup_api::streams::{DirectoryOutcome, StreamSink};
 use crate::cluster::Cluster;
 use crate::error::errno_of;
 use crate::limits::{DIRECTORY_LISTING_BYTES_MAX, DIRECTORY_NAMES_MAX};

@@ -2,7 +2,7 @@
 //! of its archived log, so any doubt must give another one.
 
 use super::search::browse;
-use super::{Target, TargetOpener};
+use super::{Target, TargetOpener, remarks};
 use crate::backup::Backup;
 use crate::backup::engine::SnapshotReader;
 use crate::backup::model::manifest::Manifest;
@@ -51,7 +51,8 @@ impl Backup {
     }
 }
 
-/// Returns whether one snapshot has the target. Replaces `reader` if its index lacks the snapshot.
+/// Returns whether one snapshot has the target, or says that it is lost. Replaces `reader` if its
+/// index lacks the snapshot.
 fn has_target(
     opener: &TargetOpener,
     target: &Target,
@@ -60,7 +61,8 @@ fn has_target(
 ) -> Result<bool, Error> {
     let locate = |reader: &dyn SnapshotReader| {
         let root = reader.root_of(manifest.snapshot)?;
-        target.locate(reader, root, manifest).map(|found| found.is_some())
+        let is_lost = remarks::on(target, manifest, reader)?.iter().any(|it| it.is_loss);
+        target.locate(reader, root, manifest).map(|found| found.is_some() || is_lost)
     };
 
     match reader.as_deref().map(locate) {

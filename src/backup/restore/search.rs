@@ -267,9 +267,17 @@ impl Searcher<'_> {
 
     fn add_remarks(&mut self, name: &str, manifest: &Manifest) {
         let reader = self.reader.as_deref().expect("the snapshot was searched");
-        let remarks = remarks::on(self.target, manifest, reader);
+        let skip = |it: remarks::Sentence| Skipped {
+            gap: it.path,
+            unreadable: it.is_loss,
+            ..Skipped::new(name, it.text)
+        };
+        let all = match remarks::on(self.target, manifest, reader) {
+            Ok(remarks) => remarks.into_iter().map(skip).collect(),
+            Err(error) => vec![Skipped::unreadable(name, &error)],
+        };
 
-        for skipped in remarks.unwrap_or_else(|error| vec![Skipped::unreadable(name, &error)]) {
+        for skipped in all {
             self.pass_over(manifest.series(), skipped, true);
         }
     }

@@ -208,6 +208,9 @@ Examples:
     ///
     /// Its snapshot becomes complete: restores use it by default, `keep` counts it, and later runs
     /// are compared with it.
+    ///
+    /// After an upgrade from 0.1.9, it also confirms that the scripts of NODE do not count on an
+    /// empty `backup` directory. That ends the node's warning, and lets its older snapshots expire.
     Accept {
         /// NODE@SNAPSHOT, or NODE for the newest snapshot of each line of the node's strategy.
         #[arg(value_parser = names::target)]

@@ -36,8 +36,8 @@ const BUFFER_BYTES: usize = 512 << 10;
 ///
 /// If the node's `backup` is a directory, that becomes one snapshot when COMMAND exits. COMMAND
 /// keeps its standard input and output, and finds the directory in $KEEPFS_BACKUP_DIR. If it fails,
-/// or writes no file without --add, the snapshot is suspect and the node fails. The exit code is then
-/// that of COMMAND, unless that is 0.
+/// or writes no file without --add, the snapshot is suspect and the node fails. The exit code is
+/// then that of COMMAND, unless that is 0.
 ///
 /// Such a run replaces its own last run: if the directory holds only what the same command line has
 /// left, it is emptied first. Otherwise the files stay, and the node warns until the line has --add

@@ -8,13 +8,15 @@ use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
 use crate::error::Error;
 use crate::mount::{
-    Obstacle, OtherRun, RunSnapshot, Start, StoreFlag, attach_to_run, begin_run, end_run, plan_run,
+    Obstacle, OtherRun, RunSnapshot, Start, StoreFlag, attach_to_run, begin_run, end_run,
+    own_name_of_run, plan_run,
 };
 use crate::util::escape;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -84,14 +86,18 @@ impl<'a> ScriptRun<'a> {
     /// Empties the directory if the run is to replace its files.
     fn prepare(&self, flag: Option<StoreFlag>) -> Result<(), Error> {
         match plan_run(&self.control, flag) {
-            Ok(Start::Empty) => self.empty(),
+            Ok(Start::Empty) => self.empty(flag),
             Ok(Start::Keep) => Ok(()),
             Ok(Start::KeepAndWarn) => {
                 let _ = writeln!(io::stderr(), "keepfs: warning: {LACKS_FLAG}");
                 Ok(())
             }
             // A daemon of 0.1.9 does not know the request, and empties the directory itself.
-            Err(_) if flag != Some(StoreFlag::Add) && is_empty(self.directory) => Ok(()),
+            Err(error)
+                if flag != Some(StoreFlag::Add) && error.raw_os_error() == Some(libc::ENOTTY) =>
+            {
+                Ok(())
+            }
             Err(error) => Err(Error::Other(format!(
                 "cannot begin the run: {error}; if keepfs was upgraded, restart its daemon"
             ))),
@@ -99,11 +105,11 @@ impl<'a> ScriptRun<'a> {
     }
 
     /// Removes all that is in the directory, with the caller's permissions.
-    fn empty(&self) -> Result<(), Error> {
+    fn empty(&self, flag: Option<StoreFlag>) -> Result<(), Error> {
         let failed = || Error::file("empty", self.directory);
 
         // Whoever may write the node could put a link to any other directory in its place.
-        let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
+        let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
         let open = File::options().read(true).custom_flags(flags).open(self.directory);
         let open = open.map_err(failed())?;
         let identity =
@@ -112,10 +118,19 @@ impl<'a> ScriptRun<'a> {
             return Err(failed()(rustix::io::Errno::STALE.into()));
         }
 
-        let entries = fs::read_dir(format!("/proc/self/fd/{}", open.as_raw_fd()));
-        for entry in entries.and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failed())? {
-            remove(&entry.path())
-                .map_err(Error::file("remove", self.directory.join(entry.file_name())))?;
+        let directory = Path::new("/proc/self/fd").join(open.as_raw_fd().to_string());
+        let remove = |name: &OsStr| {
+            remove(&directory.join(name)).map_err(Error::file("remove", self.directory.join(name)))
+        };
+
+        // The mount names the line's own files, so that needs no permission to list the directory.
+        while let Some(name) = own_name_of_run(&self.control).map_err(failed())? {
+            remove(OsStr::from_bytes(&name))?;
+        }
+        if flag == Some(StoreFlag::Replace) {
+            let entries =
+                fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+            entries.map_err(failed())?.iter().try_for_each(|entry| remove(&entry.file_name()))?;
         }
         Ok(())
     }
@@ -150,10 +165,6 @@ impl<'a> ScriptRun<'a> {
         let code = code.and_then(|it| u8::try_from(it).ok()).unwrap_or(1);
         Ok(ScriptEnd { code, snapshot: end_run(&self.control, status, leftovers) })
     }
-}
-
-fn is_empty(directory: &Path) -> bool {
-    fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -14,7 +14,7 @@ use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount};
 use crate::tree::history::{Focus, Past};
-use crate::tree::{Attributes, Ino, Kind, NOBODY, Tree};
+use crate::tree::{Attributes, Ino, Kind, MarkedSize, NOBODY, Tree};
 use fuser::{Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo};
 use fuser::{ReplyAttr, ReplyData, ReplyEntry, ReplyIoctl, ReplyOpen};
 use std::io::{self, ErrorKind};
@@ -94,7 +94,9 @@ impl Mount {
         // A directory's size counts its entries, which would take all of their records.
         let inode =
             if inode.is_directory() { Attributes { size: 0, stored: 0, ..inode } } else { inode };
-        Ok(FileAttr { ino, size: inode.size, ..self.core.view.attr(&inode) })
+        // With a size of 0, the kernel would take a marked file for empty without asking.
+        let size = inode.marked_size.map_or(inode.size, MarkedSize::bytes);
+        Ok(FileAttr { ino, size, ..self.core.view.attr(&inode) })
     }
 
     pub(super) fn history_lookup(

@@ -117,7 +117,13 @@ fn task_section(node: &NodeRecord, state: &TaskState, now: Timestamp) -> Section
         }
         None => section.text("last good", Some("never")),
     }
-    let size = |(bytes, files)| format!("{} in {files} files", bytesize::ByteSize(bytes));
+    let size = |(bytes, files)| {
+        format!(
+            "{} in {files} {}",
+            bytesize::ByteSize(bytes),
+            if files == 1 { "file" } else { "files" }
+        )
+    };
     section.text("directory", record.directory.map(size));
     section.text("warning", record.warning.as_ref());
 

@@ -22,10 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// After this many host names that a restic client has used only once, it seems to have none.
 const PASSING_NAMES_MIN: usize = 3;
 
-const UNREVIEWED_PARTS: &str = "since the upgrade, files stay in `backup`. A script that expects an \
-    empty directory must now empty it first, or run under `keepfs backup store`: otherwise removed \
-    files stay, `>>` grows, and dated names fill the disk. Check the scripts of this node, and then \
-    run `keepfs backup accept`. Until then, its snapshots from before the upgrade all stay";
+const UNREVIEWED_PARTS: &str = "since the upgrade, files stay in `backup`. A script that expects \
+    an empty directory must now empty it first, or run under `keepfs backup store`: otherwise \
+    removed files stay, `>>` grows, and dated names fill the disk. Check the scripts of this node, \
+    and then run `keepfs backup accept`. Until then, its snapshots from before the upgrade stay";
 
 /// The file in a node's directory that records the last aborted stream: the time, a space and the
 /// reason.
@@ -180,10 +180,9 @@ impl TaskStatuses<'_> {
         let lacks_flag = last_run.is_some_and(|it| it.lacks_flag);
         let awaits_review = directories::unreviewed_parts(catalog, node)?.next().is_some();
 
-        let advice = [(awaits_review, UNREVIEWED_PARTS), (lacks_flag, LACKS_FLAG)];
-        let advice = advice.into_iter().filter_map(|(applies, it)| applies.then(|| it.to_owned()));
-        record.warning =
-            record.warning.take().into_iter().chain(advice).reduce(|all, it| all + "; " + &it);
+        let advice = [awaits_review.then_some(UNREVIEWED_PARTS), lacks_flag.then_some(LACKS_FLAG)];
+        let all = [record.warning.as_deref()].into_iter().chain(advice).flatten();
+        record.warning = Some(Vec::from_iter(all).join("; ")).filter(|it| !it.is_empty());
         Ok(())
     }
 

@@ -154,8 +154,8 @@ impl Args {
             return Err(Error::Other(why.into()));
         }
         let arguments = json!({
-            "target": target, "filter": self.filter(), "with_data": !self.dry_run, "details": details,
-            "holes": holes,
+            "target": target, "filter": self.filter(), "with_data": !self.dry_run,
+            "details": details, "holes": holes,
         });
         Ok((Verb::BackupSelect, arguments))
     }

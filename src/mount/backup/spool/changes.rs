@@ -196,9 +196,7 @@ impl SpoolOperation {
         changes.has_any = true;
         changes.has_file |= effect.adds_file;
 
-        if let Some((ino, name, mtime)) = removed {
-            changes.opened.entry(ino).and_modify(|it| it.removed = Some((name, mtime)));
-        }
+        changes.removed.extend(removed.map(|(ino, name, mtime)| (ino, (name, mtime))));
         if let Some((ino, true)) = effect.changed {
             changes.opened.entry(ino).and_modify(|it| it.has_own_time = true);
         }

@@ -7,7 +7,7 @@ use super::verdict::Verdict;
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{NewFailure, Work};
 use crate::cluster::health::paths::public_name;
-use crate::tree::{Ino, StoredData, Time, Tree};
+use crate::tree::{FileVersion, Ino, StoredData, Time, Tree};
 use foldhash::HashSet;
 use std::collections::BTreeSet;
 use std::io;
@@ -70,7 +70,7 @@ impl Judge<'_, '_> {
         }
 
         for (ino, opened) in opened {
-            let last_name = opened.removed.map(|(name, _)| name);
+            let last_name = self.changes.removed.get(ino).map(|(name, _)| *name);
             if has_failed(*ino) {
                 failed.names.extend(last_name);
             } else if opened.is_changed {
@@ -91,8 +91,8 @@ impl Judge<'_, '_> {
     fn times_of_writes(&self) -> BTreeSet<Time> {
         let written =
             self.changes.opened.iter().filter(|(_, it)| it.is_changed && !it.has_own_time);
-        let times = written.filter_map(|(ino, opened)| match opened.removed {
-            Some((_, mtime)) => Some(mtime),
+        let times = written.filter_map(|(ino, _)| match self.changes.removed.get(ino) {
+            Some((_, mtime)) => Some(*mtime),
             None => self.tree.attributes(*ino).map(|it| it.mtime),
         });
         times.collect()
@@ -104,7 +104,9 @@ impl Judge<'_, '_> {
         let size = file.as_ref().and_then(|it| it.frozen.as_ref()).map(|it| it.size);
         let good = (self.stored)()?.last_good(&path_of(self.items, position))?;
 
-        Ok(good.is_some_and(|it| it.mtime == attributes.mtime && Some(it.data.size) == size))
+        Ok(good.is_some_and(|it| {
+            it == FileVersion::of(attributes, it.data) && Some(it.data.size) == size
+        }))
     }
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
@@ -128,13 +130,13 @@ impl Judge<'_, '_> {
         let mut gone = Concerned::default();
 
         for position in 0..self.items.len() {
-            let mtime = self.items[position].attributes.mtime;
+            let attributes = self.items[position].attributes;
             let Some(file) = &self.items[position].file else { continue };
             let (unmarked, concerned) = match file.source {
                 Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
                 Source::Nowhere if !file.mark.has_failed => {
                     let path = path_of(self.items, position);
-                    ((self.stored)()?.with_time(&path, mtime)?, &mut abandoned)
+                    ((self.stored)()?.unmarked(&path, &attributes)?, &mut abandoned)
                 }
                 _ => continue,
             };

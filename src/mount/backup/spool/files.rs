@@ -141,7 +141,7 @@ impl Spool {
         }
 
         let marked = attributes.marked_size;
-        let mut size = marked.map(|(MarkedSize::Stored(it) | MarkedSize::Outdated(it))| it);
+        let mut size = marked.map(MarkedSize::bytes);
         if let Some(file) = self.get(attributes.ino) {
             let shown = file.shown.lock();
             let is_current = matches!(marked, Some(MarkedSize::Stored(_)));
@@ -160,15 +160,13 @@ impl SpoolFile {
     pub(super) fn new(ino: Ino, directory: &Path, holds: Holds) -> SpoolFile {
         let is_new = holds == Holds::Unstored;
         let has_size = holds != Holds::Nothing;
-        let mut local = Local::default();
-        local.holds = holds;
 
         SpoolFile {
             path: directory.join(ino.0.to_string()),
             size: 0.into(),
             is_flawed: false.into(),
             is_left: false.into(),
-            local: Mutex::new(local),
+            local: Mutex::new(Local { holds, ..Local::default() }),
             shown: Mutex::new(Shown {
                 has_size,
                 stamped: is_new.then(Instant::now),

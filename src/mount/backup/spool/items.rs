@@ -2,7 +2,8 @@
 
 use super::SpooledBackups;
 use super::files::SpoolFile;
-use super::local::{FrozenFile, Holds, Whereabouts};
+use super::frozen::FrozenFile;
+use super::local::{Holds, Whereabouts};
 use crate::tree::{Attributes, DataMark, Ino, Kind, StoredData, Tree};
 use foldhash::HashSet;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Turns the items of a `backup` directory into the listing and the data of its snapshot.
 
+use super::frozen::FrozenFile;
 use super::is_hidden_xattr;
 use super::items::{FileItem, Item, Source, path_of};
-use super::local::FrozenFile;
 use super::stored::{SourceReader, StoredFile, StoredFiles};
 use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, RemarkKind};
 use crate::backup_api::streams::StreamSource;
-use crate::tree::{Attributes, FileVersion, Kind, StoredData, Tree};
+use crate::tree::{Attributes, DataMark, FileVersion, Kind, StoredData, Tree};
 use foldhash::{HashMap, HashSet};
 use std::collections::VecDeque;
 use std::io::{self, Cursor, Read};
@@ -41,6 +41,15 @@ struct Version {
     data: Data,
     piece: Option<Piece>,
     owner: Option<usize>,
+    /// Set unless it is the file's present version.
+    earlier: Option<FileVersion>,
+}
+
+/// The version of a file that a snapshot shows, and the one that it keeps aside.
+struct Choice {
+    shown: Option<Version>,
+    other: Option<Version>,
+    remark: Option<RemarkKind>,
 }
 
 /// Lists the `items`. A file that failed work has overwritten gets its stand-in, unless the
@@ -53,57 +62,71 @@ pub(super) fn prepare(
 ) -> Prepared {
     let mut prepared = Prepared::default();
     let mut aside = Vec::new();
-    // What the first name of a hard-linked file has got: its time, or `None` if it is left out.
+    // The attributes that the first name of a hard-linked file has got, unless it is left out.
     let mut linked = HashMap::default();
     prepared.listing.entries.reserve(items.len());
 
     for position in 0..items.len() {
         let Item { depth, name, attributes, ref mut file, .. } = items[position];
-        let mut mtime = linked.get(&attributes.ino).copied().unwrap_or(Some(attributes.mtime));
+        let mut listed = linked.get(&attributes.ino).copied().unwrap_or(Some(attributes));
         let mut data = None;
 
         if let Some(file) = file {
             let present = present_version(tree, &attributes, file, position, lacking);
-            let stand_in = file.mark.stand_in.and_then(|it| Some((stored(it, lacking)?, it.mtime)));
-            let last = || file.mark.stored.and_then(|it| Some((stored(it, lacking)?, it.mtime)));
+            let Choice { shown, other, remark } =
+                choose(present, &file.mark, lacking, shows_failure);
 
-            let (shown, other, remark) = match (present, stand_in) {
-                (Some(it), Some((good, _))) if shows_failure => {
-                    (Some((it, attributes.mtime)), Some(good), Some(RemarkKind::Failed))
-                }
-                (Some(it), None) => {
-                    let remark = file.mark.has_failed.then_some(RemarkKind::Failed);
-                    (Some((it, attributes.mtime)), None, remark)
-                }
-                (present, Some(good)) => {
-                    let other = present.or_else(|| last().map(|(it, _)| it));
-                    (Some(good), other, Some(RemarkKind::StandIn))
-                }
-                (None, None) => match last() {
-                    Some(last) => (Some(last), None, Some(RemarkKind::StandIn)),
-                    None => (None, None, Some(RemarkKind::LeftOut)),
-                },
-            };
-
-            mtime = shown.as_ref().map(|(_, mtime)| *mtime);
-            data = shown.map(|(version, _)| prepared.add(version));
+            listed = shown.as_ref().map(|it| it.attributes(attributes));
+            data = shown.map(|version| prepared.add(version));
             aside.extend(other);
-            linked.extend((attributes.links > 1).then_some((attributes.ino, mtime)));
+            linked.extend((attributes.links > 1).then_some((attributes.ino, listed)));
 
             let path = || String::from_utf8_lossy(&path_of(items, position)).into_owned();
             prepared.listing.remarks.extend(remark.map(|kind| Remark { path: path(), kind }));
         }
-
-        let attributes = mtime.map(|mtime| Attributes { mtime, ..attributes });
-        prepared.listing.entries.extend(attributes.map(|it| entry(tree, depth, name, &it, data)));
+        prepared.listing.entries.extend(listed.map(|it| entry(tree, depth, name, &it, data)));
     }
 
     prepared.listing.aside = aside.into_iter().map(|version| prepared.add(version)).collect();
     prepared
 }
 
+fn choose(
+    present: Option<Version>,
+    mark: &DataMark,
+    lacking: &Lacking,
+    shows_failure: bool,
+) -> Choice {
+    let earlier = |version: Option<FileVersion>| {
+        Some(Version { earlier: version, ..stored(version?.data, lacking)? })
+    };
+    let choice = |shown, other, remark| Choice { shown, other, remark: Some(remark) };
+
+    match (present, earlier(mark.stand_in)) {
+        (shown @ Some(_), None) if !mark.has_failed => Choice { shown, other: None, remark: None },
+        (shown @ Some(_), good) if shows_failure || good.is_none() => {
+            choice(shown, good, RemarkKind::Failed)
+        }
+        (present, good @ Some(_)) => {
+            choice(good, present.or_else(|| earlier(mark.stored)), RemarkKind::StandIn)
+        }
+        (_, None) => match earlier(mark.stored) {
+            None if mark.stored.is_some() => choice(None, None, RemarkKind::Lost),
+            None => choice(None, None, RemarkKind::NeverStored),
+            last => choice(last, None, RemarkKind::StandIn),
+        },
+    }
+}
+
+impl Version {
+    fn attributes(&self, present: Attributes) -> Attributes {
+        let Some(FileVersion { mtime, mode, uid, gid, .. }) = self.earlier else { return present };
+        Attributes { mtime, mode, uid, gid, ..present }
+    }
+}
+
 impl Prepared {
-    fn add(&mut self, Version { data, piece, owner }: Version) -> Data {
+    fn add(&mut self, Version { data, piece, owner, .. }: Version) -> Data {
         if let Some(piece) = piece {
             self.pieces.push_back(piece);
             self.owners.push(owner);
@@ -121,9 +144,7 @@ fn present_version(
 ) -> Option<Version> {
     let (size, piece, owner) = match file.source {
         Source::Nowhere => return None,
-        Source::Snapshot(data) => {
-            return stored(FileVersion { data, mtime: attributes.mtime }, lacking);
-        }
+        Source::Snapshot(data) => return stored(data, lacking),
         Source::Spool => {
             let frozen = file.frozen.take().expect("a local copy that is sent is frozen");
             (frozen.size, Piece::Local(frozen), Some(position))
@@ -133,15 +154,20 @@ fn present_version(
             (bytes.len() as u64, Piece::Memory(Cursor::new(bytes)), None)
         }
     };
-    Some(Version { data: Data::Follows(size), piece: Some(piece), owner })
+    Some(Version { data: Data::Follows(size), piece: Some(piece), owner, earlier: None })
 }
 
 /// Returns `None` if the data is lost.
-fn stored(FileVersion { data, .. }: FileVersion, lacking: &Lacking) -> Option<Version> {
+fn stored(data: StoredData, lacking: &Lacking) -> Option<Version> {
     let piece = lacking.found.get(&data).map(|it| Piece::Stored(Box::new(it.clone())));
     let listed = if piece.is_some() { Data::Follows(data.size) } else { Data::Stored(data) };
 
-    (!lacking.lost.contains(&data)).then_some(Version { data: listed, piece, owner: None })
+    (!lacking.lost.contains(&data)).then_some(Version {
+        data: listed,
+        piece,
+        owner: None,
+        earlier: None,
+    })
 }
 
 fn entry(tree: &Tree, depth: u32, name: &[u8], of: &Attributes, data: Option<Data>) -> ListedEntry {

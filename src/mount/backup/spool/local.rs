@@ -1,13 +1,12 @@
-//! What the local copy of a spooled file holds, and how a snapshot reads it while it changes.
+//! What the local copy of a spooled file holds.
 
-use super::files::SpoolFile;
 use crate::tree::{DataMark, StoredData};
 use crate::util::disk_reserve;
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::sync::Arc;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
 /// The state of a local copy. Its lock is held while the copy is fetched, so the threads that
 /// receive FUSE requests must not take it.
@@ -16,7 +15,7 @@ pub(crate) struct Local {
     pub holds: Holds,
     /// Counts the changes of the data.
     pub changes: u64,
-    frozen: Option<Frozen>,
+    pub(super) frozen: Option<Frozen>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -71,15 +70,15 @@ pub(super) fn is_ours(mark: &DataMark, spool_id: u64) -> bool {
 }
 
 /// The version of a file that a snapshot has yet to read.
-struct Frozen {
-    size: u64,
+pub(super) struct Frozen {
+    pub size: u64,
     /// Made before a change would overwrite that version. `Some(None)` if that has failed.
-    copy: Option<Option<File>>,
+    pub copy: Option<Option<File>>,
 }
 
 impl Local {
-    /// Notes a change from `offset` on, which is about to be made. Blocks on the disk.
-    pub fn begin_change(&mut self, file: &SpoolFile, offset: u64) {
+    /// Notes a change of `file` from `offset` on, which is about to be made. Blocks on the disk.
+    pub fn begin_change(&mut self, file: &Path, offset: u64) {
         self.changes += 1;
         if let Some(frozen) = self.frozen.as_mut().filter(|it| offset < it.size) {
             frozen.copy.get_or_insert_with(|| copy(file, frozen.size).ok());
@@ -88,10 +87,10 @@ impl Local {
 }
 
 /// Returns a file without a name that has the first `size` bytes.
-fn copy(file: &SpoolFile, size: u64) -> io::Result<File> {
-    disk_reserve::check(file.directory(), size).map_err(|_| Errno::NOSPC)?;
+fn copy(file: &Path, size: u64) -> io::Result<File> {
+    disk_reserve::check(file, size).map_err(|_| Errno::NOSPC)?;
 
-    let path = file.path.with_extension("frozen");
+    let path = file.with_extension("frozen");
     let mut copy = File::options()
         .read(true)
         .write(true)
@@ -101,61 +100,14 @@ fn copy(file: &SpoolFile, size: u64) -> io::Result<File> {
         .open(&path)?;
     fs::remove_file(&path)?;
 
-    io::copy(&mut File::open(&file.path)?.take(size), &mut copy)?;
+    io::copy(&mut File::open(file)?.take(size), &mut copy)?;
     Ok(copy)
-}
-
-/// Reads a local copy as it was at one moment, whatever is written meanwhile.
-pub(super) struct FrozenFile {
-    pub file: Arc<SpoolFile>,
-    pub size: u64,
-    offset: u64,
-    live: Option<File>,
-}
-
-impl FrozenFile {
-    pub fn new(file: &Arc<SpoolFile>, local: &mut Local) -> FrozenFile {
-        let size = file.size();
-        local.frozen = Some(Frozen { size, copy: None });
-        FrozenFile { file: Arc::clone(file), size, offset: 0, live: None }
-    }
-}
-
-impl Read for FrozenFile {
-    /// Fails with EAGAIN if the version could not be kept.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = (self.size - self.offset).min(buffer.len() as u64) as usize;
-        if length == 0 {
-            return Ok(0);
-        }
-
-        let mut local = self.file.local.lock();
-        let source = match local.frozen.as_ref().and_then(|it| it.copy.as_ref()) {
-            Some(copy) => copy.as_ref().ok_or(Errno::AGAIN)?,
-            None if self.live.is_some() => self.live.as_ref().expect("it is open"),
-            None => self.live.insert(File::open(&self.file.path)?),
-        };
-        source.read_exact_at(&mut buffer[..length], self.offset)?;
-
-        self.offset += length as u64;
-        if self.offset == self.size {
-            local.frozen = None;
-            self.live = None;
-        }
-        Ok(length)
-    }
-}
-
-impl Drop for FrozenFile {
-    fn drop(&mut self) {
-        self.file.local.lock().frozen = None;
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::{FileVersion, Ino, Time};
+    use crate::tree::{FileVersion, Time};
     use Whereabouts::*;
 
     const OWN: u64 = 1;
@@ -166,7 +118,8 @@ mod tests {
     }
 
     fn mark(size: u64, writer: Option<u64>) -> DataMark {
-        let stored = Some(FileVersion { data: data(size), mtime: Time::new(0, 0) });
+        let stored =
+            Some(FileVersion { data: data(size), mtime: Time::new(0, 0), mode: 0, uid: 0, gid: 0 });
         DataMark { stored, writer, ..DataMark::default() }
     }
 
@@ -190,28 +143,6 @@ mod tests {
             ("an earlier daemon had cached it", Holds::Found, mark(5, None), InSnapshot(data(5))),
         ] {
             assert_eq!(holds.whereabouts(in_tree, OWN), expected, "{situation}");
-        }
-    }
-
-    #[test]
-    fn a_snapshot_reads_the_version_of_its_start() {
-        for (situation, offset, is_copied) in [("an append", 6, false), ("a change", 4, true)] {
-            let directory = tempfile::tempdir().unwrap();
-            let file = Arc::new(SpoolFile::new(Ino(9), directory.path(), Holds::Unstored));
-            let writer = file.open().unwrap();
-            writer.write_all_at(b"before", 0).unwrap();
-            file.set_size(6);
-
-            let mut frozen = FrozenFile::new(&file, &mut file.local.lock());
-            let mut read = vec![0; 2];
-            frozen.read_exact(&mut read).unwrap();
-
-            file.local.lock().begin_change(&file, offset);
-            writer.write_all_at(b"later", offset).unwrap();
-            let has_copy = file.local.lock().frozen.as_ref().unwrap().copy.is_some();
-            frozen.read_to_end(&mut read).unwrap();
-
-            assert_eq!((&read[..], has_copy), (&b"before"[..], is_copied), "{situation}");
         }
     }
 }

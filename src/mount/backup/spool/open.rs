@@ -91,7 +91,7 @@ impl SpooledBackups {
 
         if let Some(BusyGuard(backup)) = &busy {
             let name = NameHash::of(&path);
-            let opened = Opened { name, is_changed: is_new, has_own_time: false, removed: None };
+            let opened = Opened { name, is_changed: is_new, has_own_time: false };
             backup.state.lock().changes.opened.entry(ino).or_insert(opened);
 
             spooled.shown.lock().stamped.take_if(|_| !is_new);
@@ -118,20 +118,20 @@ impl SpooledBackups {
         let mut local = file.local.lock();
         let tree = self.core.cluster.tree();
         let mark = tree.data_mark(ino);
-        let mtime = tree.attributes(ino).ok_or(Errno::STALE)?.mtime;
+        let attributes = tree.attributes(ino).ok_or(Errno::STALE)?;
         let claimant = self.claimant(&tree, directory, Claim::Writer);
         drop(tree);
 
         let data = match local.holds.whereabouts(mark, self.id) {
             Whereabouts::Here | Whereabouts::Cached(_) => return Ok(None),
             Whereabouts::InSnapshot(data) => data,
+            Whereabouts::Elsewhere if claimant == Claimant::Other => return Err(Errno::BUSY.into()),
             // Its writer is gone, as after a power cut. The last stored version is what is left.
             Whereabouts::Elsewhere => {
-                let unmarked = self.stored_files(directory)?.with_time(path, mtime)?;
-                match (unmarked.or(mark.stored.filter(|_| claimant != Claimant::Other)), claimant) {
-                    (Some(version), _) => version.data,
-                    (None, Claimant::ThisMount) => StoredData::default(),
-                    (None, _) => return Err(Errno::BUSY.into()),
+                match self.stored_files(directory)?.unmarked(path, &attributes)?.or(mark.stored) {
+                    Some(version) => version.data,
+                    None if claimant == Claimant::ThisMount => StoredData::default(),
+                    None => return Err(Errno::BUSY.into()),
                 }
             }
         };
@@ -192,7 +192,7 @@ impl OpenSpooled {
             let file = self.local_file()?;
             let offset = offset.unwrap_or(self.spooled.size());
             spool.make_room(self.spooled.directory(), data.len() as u64)?;
-            local.begin_change(&self.spooled, offset);
+            local.begin_change(&self.spooled.path, offset);
             file.write_all_at(data, offset)?;
 
             self.spooled.size.fetch_max(offset + data.len() as u64, Ordering::AcqRel);
@@ -207,7 +207,7 @@ impl OpenSpooled {
         self.begin_change(spool, &mut local, size > 0)?;
 
         self.spooled.is_flawed.fetch_and(size > 0, Ordering::Relaxed);
-        local.begin_change(&self.spooled, size);
+        local.begin_change(&self.spooled.path, size);
         self.local_file()?.set_len(size)?;
         self.spooled.set_size(size);
         Ok(())
@@ -271,7 +271,7 @@ impl OpenSpooled {
         keeps_data: bool,
     ) -> io::Result<()> {
         if local.holds == Holds::Nothing {
-            local.begin_change(&self.spooled, 0);
+            local.begin_change(&self.spooled.path, 0);
             self.spooled.set_size(0);
             self.local_file()?.set_len(0)?;
             if keeps_data {

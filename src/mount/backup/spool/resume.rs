@@ -11,7 +11,7 @@ use crate::cluster::Failure;
 use crate::cluster::mount_host::is_clone;
 use crate::procfs;
 use crate::tree::{Attributes, Ino};
-use crate::util::{fsync, oneshot};
+use crate::util::fsync;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -129,8 +129,7 @@ impl SpooledBackups {
     pub(super) fn examine_found(&self, backup: &SpooledBackup) -> Result<(), Failure> {
         let mut found = backup.found.lock();
         let Some(inodes) = &*found else { return Ok(()) };
-        let barrier = oneshot::call(|done| self.core.cluster.barrier(done)).recv();
-        barrier.unwrap_or(Err(Failure::Stopping))?;
+        self.catch_up()?;
 
         let record = backup.read_unstored();
         let began = record.as_ref().map_or(i64::MIN, |it| it.began - CLOCK_SLACK_SECONDS);

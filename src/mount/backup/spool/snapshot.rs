@@ -8,7 +8,7 @@
 
 use super::claims::{Claim, Claimant};
 use super::failures::Judge;
-use super::items::Item;
+use super::items::{Item, path_of};
 use super::listing::{self, Lacking, Pieces, Prepared};
 use super::local::Holds;
 use super::open::set_mark;
@@ -18,7 +18,8 @@ use super::stored::StoredFiles;
 use super::verdict::{self, Deed, Verdict};
 use super::writers::Writers;
 use super::{SpooledBackups, node_of};
-use crate::backup_api::directory::{DirectoryOutcome, Ending, Work};
+use crate::backup_api::directory::{Ending, Work};
+use crate::backup_api::streams::DirectoryOutcome;
 use crate::cluster::Failure;
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
 use crate::mount::backup::node_name;
@@ -154,10 +155,7 @@ impl SpooledBackups {
         };
         lacking.clear();
 
-        let owned = owners.into_iter().zip(names).filter_map(|(owner, data)| Some((owner?, data)));
-        for (position, data) in owned {
-            moment.items[position].note_stored(data);
-        }
+        self.name_new_data(&mut moment, &owners, &names)?;
         self.write_marks(moment.session, &moment.items).map_err(errno::io_of_failure)?;
 
         let verdict = if stored.flaw.is_none() { Ok(()) } else { Err(Errno::IO) };
@@ -165,6 +163,29 @@ impl SpooledBackups {
         let snapshot = RunSnapshot { name: stored.snapshot, bytes, flaw: stored.flaw };
         self.note_run_snapshot(&moment.run, Some(snapshot));
         Ok(Attempt::Done(verdict))
+    }
+
+    /// Puts the `names` of the data that was sent into the marks of its `owners`.
+    fn name_new_data(
+        &self,
+        Moment { directory, items, .. }: &mut Moment<'_, '_>,
+        owners: &[Option<usize>],
+        names: &[StoredData],
+    ) -> io::Result<()> {
+        if names.len() == owners.len() {
+            let owned = owners.iter().zip(names).filter_map(|(owner, it)| Some(((*owner)?, *it)));
+            owned.for_each(|(position, data)| items[position].note_stored(data));
+            return Ok(());
+        }
+
+        // A replica of 0.1.9 names none, but its snapshot shows them.
+        self.catch_up().map_err(errno::io_of_failure)?;
+        let stored = self.stored_files(*directory)?;
+        for &position in owners.iter().flatten() {
+            let found = stored.unmarked(&path_of(items, position), &items[position].attributes)?;
+            found.into_iter().for_each(|version| items[position].note_stored(version.data));
+        }
+        Ok(())
     }
 
     fn prepare(
@@ -253,7 +274,7 @@ impl SpooledBackups {
 impl Item<'_> {
     fn note_stored(&mut self, data: StoredData) {
         let mark = &mut self.file.as_mut().expect("only a file has data").mark;
-        mark.stored = Some(FileVersion { data, mtime: self.attributes.mtime });
+        mark.stored = Some(FileVersion::of(&self.attributes, data));
         mark.writer = None;
     }
 }
@@ -269,7 +290,10 @@ fn changed_elsewhere(tree: &Tree, items: &[Item<'_>], changes: &Changes) -> Opti
         return Some("files were written elsewhere".into());
     }
 
-    let mut kept = changes.opened.iter().filter(|(_, it)| it.is_changed && it.removed.is_none());
+    let mut kept = changes
+        .opened
+        .iter()
+        .filter(|(ino, it)| it.is_changed && !changes.removed.contains_key(ino));
     let is_removed = |ino: &Ino| tree.attributes(*ino).is_none_or(|it| it.links == 0);
     kept.any(|(ino, _)| is_removed(ino)).then(|| "files were removed elsewhere".into())
 }

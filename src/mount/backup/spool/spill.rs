@@ -152,7 +152,7 @@ impl MountCore {
         answer.map(drop).map_err(errno::of_failure)
     }
 
-    /// Like [`MountCore::submit_unrequested`], but does not wait, and does nothing without a session.
+    /// Like [`MountCore::submit_unrequested`], but does not wait. It needs a session.
     pub(super) fn submit_unrequested_later(self: &Arc<Self>, command: Command) {
         let Some(session) = self.cluster.session() else { return };
 

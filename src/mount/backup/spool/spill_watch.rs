@@ -9,8 +9,8 @@ use crate::cluster::health::unsaved_files::UnstoredFile;
 use crate::limits::{SPILLED_LISTED_MAX, SPILLED_PER_HOST_MAX, SPILLED_PER_NODE_MAX};
 use crate::mount::MountCore;
 use crate::tree::Ino;
+use crate::util::escape;
 use crate::util::threads::Shutdown;
-use crate::util::{escape, oneshot};
 use fuser::Errno;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -92,8 +92,7 @@ impl SpooledBackups {
         let files = self.watched_files();
 
         // After a start, the tree may be behind.
-        let barrier = || oneshot::call(|done| self.core.cluster.barrier(done)).recv();
-        if files.values().any(|it| !it.is_confirmed) && !matches!(barrier(), Ok(Ok(_))) {
+        if files.values().any(|it| !it.is_confirmed) && self.catch_up().is_err() {
             return;
         }
 

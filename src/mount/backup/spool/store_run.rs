@@ -26,6 +26,8 @@ pub(super) struct RunId {
 pub(super) struct StoreRun {
     pub number: u64,
     pub command: CommandHash,
+    /// Whether the directory had only what this command line has left.
+    pub has_only_own_files: bool,
     pub start: Start,
     /// Set while `store` waits for its command or for the snapshot.
     pub holder: Option<Holder>,
@@ -90,6 +92,7 @@ impl StoreRun {
         StoreRun {
             number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             command,
+            has_only_own_files: false,
             start: Start::Keep,
             holder,
             process: None,

@@ -7,7 +7,7 @@ use crate::backup_api::snapshots::{
 };
 use crate::backup_api::streams::{StreamSource, wait};
 use crate::mount::backup::node_name;
-use crate::tree::{FileVersion, Ino, Kind, StoredData, Time, Tree};
+use crate::tree::{Attributes, FileVersion, Ino, Kind, StoredData, Time, Tree};
 use foldhash::{HashMap, HashSet};
 use rustix::io::Errno;
 use std::io::{self, Read};
@@ -57,12 +57,13 @@ impl StoredFiles {
         Ok(self.at_path(snapshot, path)?.map(|it| it.version()))
     }
 
-    /// Returns the newest snapshot's version of `path` if it has this time. A file is stored before
-    /// it gets its mark, which can fail.
-    pub fn with_time(&self, path: &[u8], mtime: Time) -> io::Result<Option<FileVersion>> {
+    /// Returns the newest snapshot's version of `path` if it has the time, owner and mode of
+    /// `file`. A file is stored before it gets its mark, which can fail.
+    pub fn unmarked(&self, path: &[u8], file: &Attributes) -> io::Result<Option<FileVersion>> {
         let Some((snapshot, _)) = self.snapshots.first() else { return Ok(None) };
+        let version = self.at_path(snapshot, path)?.map(|it| it.version());
 
-        Ok(self.at_path(snapshot, path)?.map(|it| it.version()).filter(|it| it.mtime == mtime))
+        Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
     }
 
     /// Opens `data`, which is probably at `path`. Fails with EIO if no snapshot has it.
@@ -166,8 +167,9 @@ impl StoredFile {
     }
 
     fn version(&self) -> FileVersion {
-        let SnapshotEntry { size, ref pieces, modified: (seconds, nanos), .. } = self.entry;
-        FileVersion { data: stored_data(size, pieces), mtime: Time::new(seconds, nanos) }
+        let SnapshotEntry { size, ref pieces, modified, mode, uid, gid, .. } = self.entry;
+        let mtime = Time::new(modified.0, modified.1);
+        FileVersion { data: stored_data(size, pieces), mtime, mode, uid, gid }
     }
 }
 

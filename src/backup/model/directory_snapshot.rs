@@ -1,0 +1,30 @@
+//! Tells the kinds of snapshots of a `backup` directory apart.
+
+use super::manifest::Manifest;
+use crate::backup::file_id::FileId;
+
+impl Manifest {
+    /// Returns whether a release up to 0.1.9 has made it of a `backup` directory. It is then only a
+    /// part of a night.
+    pub(crate) fn is_part(&self) -> bool {
+        self.directory && self.whole_directory.is_none()
+    }
+
+    /// See [`super::whole_directory::WholeDirectory::extends`].
+    pub(crate) fn extends(&self) -> Option<FileId> {
+        self.whole_directory.as_ref()?.extends
+    }
+
+    /// Returns the time that counts for `alarm`.
+    pub(crate) fn last_written(&self) -> &str {
+        let earlier = self.whole_directory.as_ref().and_then(|it| it.last_written.as_ref());
+        earlier.unwrap_or(&self.finished)
+    }
+
+    /// Returns whether it is a part from outside `keepfs backup store`, whose script may count on
+    /// an empty directory, and no operator has confirmed that it does not.
+    pub(crate) fn awaits_review(&self) -> bool {
+        let command = self.delivery.as_ref().and_then(|it| it.files.command);
+        self.is_part() && command.is_none() && !self.reviewed && !self.is_forgotten()
+    }
+}
