@@ -10,6 +10,7 @@ mod metrics;
 mod monitoring;
 mod observers;
 mod other_hosts;
+mod postgresql;
 mod prune;
 mod restore;
 mod retention;
