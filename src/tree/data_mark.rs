@@ -3,7 +3,7 @@
 //!
 //! To the state machine the mark is an ordinary xattr, so it needs no feature level.
 
-use super::{Attributes, Ino, Refusal, Time, Tree};
+use super::{Attributes, Ino, MarkedSize, Refusal, Time, Tree};
 use bincode::{Decode, Encode};
 
 /// Holds a [`DataMark`] in bincode's standard encoding.
@@ -48,21 +48,6 @@ pub(crate) struct DataMark {
     pub has_failed: bool,
     /// The last good version, if that work has overwritten one.
     pub stand_in: Option<FileVersion>,
-}
-
-/// What `stat` needs of a mark.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MarkedSize {
-    Stored(u64),
-    /// The size of the last stored version. A spool has a later one.
-    Outdated(u64),
-}
-
-impl MarkedSize {
-    pub fn bytes(self) -> u64 {
-        let (MarkedSize::Stored(bytes) | MarkedSize::Outdated(bytes)) = self;
-        bytes
-    }
 }
 
 impl DataMark {

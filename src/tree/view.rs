@@ -124,7 +124,22 @@ pub struct Attributes {
     pub owner: SessionId,
     pub role: Role,
     /// For a file of a `backup` directory, whose `size` is 0.
-    pub(crate) marked_size: Option<super::MarkedSize>,
+    pub(crate) marked_size: Option<MarkedSize>,
+}
+
+/// What `stat` needs of a file's [`super::DataMark`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkedSize {
+    Stored(u64),
+    /// The size of the last stored version. A spool has a later one.
+    Outdated(u64),
+}
+
+impl MarkedSize {
+    pub fn bytes(self) -> u64 {
+        let (MarkedSize::Stored(bytes) | MarkedSize::Outdated(bytes)) = self;
+        bytes
+    }
 }
 
 impl Attributes {

@@ -30,6 +30,7 @@ use crossbeam_channel::unbounded;
 use foldhash::HashSet;
 use rustix::io::Errno;
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::io;
 
 /// How an attempt has ended.
@@ -77,8 +78,8 @@ impl SpooledBackups {
 
         let has_file = items.iter().any(|it| it.attributes.kind != Kind::Directory);
         let run = self.run_facts(node_of(&tree, directory), has_file, changes.has_file);
-        let flaw = changed_elsewhere(&tree, &items, &changes);
-        let verdict = self.judge_writers(backup, &mut writers, flaw, &run, served);
+        let disturbed = changed_elsewhere(&tree, &items, &changes);
+        let verdict = self.judge_writers(backup, &mut writers, &disturbed, &run, served);
 
         let moment =
             Moment { directory, session, tree: &tree, items, changes: &changes, verdict, run };
@@ -94,14 +95,16 @@ impl SpooledBackups {
         &self,
         backup: &SpooledBackup,
         writers: &mut Writers,
-        flaw: Option<String>,
+        disturbed: &BTreeMap<Ino, &str>,
         run: &RunFacts,
         served: &mut Vec<Commit>,
     ) -> Verdict {
         let verdicts = writers.verdicts(self.core.view.trusts_producers).into_iter();
-        let deeds =
-            verdicts.map(|(it, failure)| Deed { lineage: &it.lineage, files: &it.files, failure });
-        let deeds = Vec::from_iter(deeds);
+        let deeds = Vec::from_iter(verdicts.map(|(writer, failure)| {
+            let disturbance = writer.files.iter().find_map(|it| disturbed.get(it));
+            let failure = failure.or(disturbance.map(|why| why.to_string()));
+            Deed { lineage: &writer.lineage, files: &writer.files, failure }
+        }));
 
         let mut scripts = self.scripts.lock().remove(&backup.directory).unwrap_or_default();
         verdict::note_deeds(&mut scripts, &deeds);
@@ -115,7 +118,7 @@ impl SpooledBackups {
 
         let committers = Vec::from_iter(served.iter().map(|it| (it.process, has_succeeded(it))));
         self.scripts.lock().insert(backup.directory, scripts);
-        verdict::judge(&deeds, flaw, run, &committers)
+        verdict::judge(&deeds, run, &committers)
     }
 
     fn store_moment(
@@ -279,21 +282,21 @@ impl Item<'_> {
     }
 }
 
-/// Describes what another host has done to the files that this mount has written.
-fn changed_elsewhere(tree: &Tree, items: &[Item<'_>], changes: &Changes) -> Option<String> {
-    let is_written = |ino| changes.opened.get(&ino).is_some_and(|it| it.is_changed);
-    let is_taken_over = |item: &Item<'_>| {
-        let is_absent = item.file.as_ref().is_some_and(|it| it.local.is_none());
-        is_absent && is_written(item.attributes.ino)
-    };
-    if items.iter().any(is_taken_over) {
-        return Some("files were written elsewhere".into());
-    }
+/// Returns the files that this mount has written and another host has disturbed, with the reason.
+fn changed_elsewhere(
+    tree: &Tree,
+    items: &[Item<'_>],
+    changes: &Changes,
+) -> BTreeMap<Ino, &'static str> {
+    let is_written = |ino: &Ino| changes.opened.get(ino).is_some_and(|it| it.is_changed);
+    let absent =
+        items.iter().filter(|item| item.file.as_ref().is_some_and(|it| it.local.is_none()));
+    let taken_over = absent.map(|it| it.attributes.ino).filter(is_written);
 
-    let mut kept = changes
-        .opened
-        .iter()
-        .filter(|(ino, it)| it.is_changed && !changes.removed.contains_key(ino));
-    let is_removed = |ino: &Ino| tree.attributes(*ino).is_none_or(|it| it.links == 0);
-    kept.any(|(ino, _)| is_removed(ino)).then(|| "files were removed elsewhere".into())
+    let is_gone = |ino: &Ino| tree.attributes(*ino).is_none_or(|it| it.links == 0);
+    let kept = changes.opened.keys().copied().filter(|it| !changes.removed.contains_key(it));
+    let removed = kept.filter(is_written).filter(is_gone);
+
+    let taken_over = taken_over.map(|ino| (ino, "files were written elsewhere"));
+    taken_over.chain(removed.map(|ino| (ino, "files were removed elsewhere"))).collect()
 }

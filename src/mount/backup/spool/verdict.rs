@@ -38,17 +38,11 @@ pub(super) fn note_deeds(scripts: &mut Scripts, deeds: &[Deed<'_>]) {
 }
 
 /// Judges a snapshot. `committers` has the process of each `commit` that it answers, and whether
-/// that script has succeeded. A `flaw` concerns all writers.
-pub(super) fn judge(
-    deeds: &[Deed<'_>],
-    flaw: Option<String>,
-    run: &RunFacts,
-    committers: &[(u32, bool)],
-) -> Verdict {
-    let concerns_all = flaw.is_some() || run.id.is_some();
-    let failure = run.failure.clone().or(flaw).or(deeds.iter().find_map(|it| it.failure.clone()));
+/// that script has succeeded. A run of `keepfs backup store` answers for all writers.
+pub(super) fn judge(deeds: &[Deed<'_>], run: &RunFacts, committers: &[(u32, bool)]) -> Verdict {
+    let failure = run.failure.clone().or(deeds.iter().find_map(|it| it.failure.clone()));
 
-    let has_succeeded = match concerns_all {
+    let has_succeeded = match run.id.is_some() {
         true => failure.is_none() && !run.follows_failure,
         false => committers.iter().all(|(_, has_succeeded)| *has_succeeded),
     };
@@ -95,7 +89,7 @@ mod tests {
             note_deeds(&mut scripts, &deeds);
             let committers =
                 Vec::from_iter(committer.map(|it| (it, scripts.get(&it) == Some(&true))));
-            let verdict = judge(&deeds, None, &RunFacts::default(), &committers);
+            let verdict = judge(&deeds, &RunFacts::default(), &committers);
 
             assert_eq!(verdict.ending, ending, "{situation}");
             assert_eq!(verdict.spared, spared.iter().copied().map(Ino).collect(), "{situation}");
