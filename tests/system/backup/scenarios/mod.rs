@@ -1,5 +1,7 @@
 //! Tests that what was confirmed comes back. Each scenario is a script beside this file.
 
+mod directories;
+
 use crate::support::cluster::quoted;
 use crate::support::zookeeper::has_kazoo;
 use crate::support::{has_programs, seeds};
@@ -190,13 +192,10 @@ fn a_rename_shows_no_private_file() {
 /// B56, L10, M8
 #[test]
 fn files_that_outgrow_the_tree_have_limits() {
-    run("replica", "large_files");
-}
-
-/// B27
-#[test]
-fn backup_directories_have_limits() {
-    run("replica", "many_directories");
+    let earlier = || format!("EARLIER={}", quoted(&Release::V0_1_9.program()));
+    if Release::V0_1_9.is_built() {
+        run_on(&["replica"], "../backup/scenarios/large_files", &earlier);
+    }
 }
 
 /// B4, B5
@@ -207,101 +206,11 @@ fn only_a_truncation_makes_a_writer_of_a_read_write_open() {
     }
 }
 
-/// B27, B61
-#[test]
-fn the_dumps_of_one_script_are_restored_together() {
-    run("observer", "several_dumps");
-}
-
-/// B19, B61
-#[test]
-fn the_nights_of_a_backup_directory_are_kept_whole() {
-    if has_programs(&["faketime", "nc"]) {
-        run("observer", "delivery_nights");
-    }
-}
-
-/// B34, B62
-#[test]
-fn a_good_delivery_hides_no_failed_one() {
-    if has_programs(&["faketime", "nc"]) {
-        run("observer", "delivery_failures");
-    }
-}
-
-/// B34, B62
-#[test]
-fn a_prune_fails_no_node_whose_deliveries_are_good() {
-    if has_programs(&["faketime", "nc"]) {
-        run("observer", "delivery_verdicts");
-    }
-}
-
-/// B34, B61, B62
-#[test]
-fn a_restore_mixes_no_two_copies_of_a_directory() {
-    if has_programs(&["faketime", "nc"]) {
-        run("observer", "whole_restores");
-    }
-}
-
-/// B63
-#[test]
-fn a_script_under_store_is_one_snapshot() {
-    run_on(&["replica", "observer"], "../backup/scenarios/store_script", &String::new);
-}
-
-/// B63, K4
-#[test]
-fn no_part_of_an_interrupted_script_under_store_is_good() {
-    run_on(&["observer", "replica"], "../backup/scenarios/store_interrupted", &String::new);
-}
-
-/// B63
-#[test]
-fn a_run_in_a_new_directory_is_not_taken_for_the_last() {
-    run("observer", "store_remade");
-}
-
-/// B63
-#[test]
-fn a_script_under_store_works_beside_0_1_9() {
-    let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
-    if Release::V0_1_9.is_built() {
-        run_on(&["observer", "replica"], "../backup/scenarios/store_mixed", &release);
-    }
-}
-
 #[test]
 fn restores_reports_and_manifests_work_beside_0_1_9() {
     let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
     if Release::V0_1_9.is_built() {
         run_on(&["replica"], "../backup/scenarios/mixed_releases", &release);
-    }
-}
-
-/// B63
-#[test]
-fn database_tools_work_under_store() {
-    if has_programs(&["autopostgresqlbackup", "pg_basebackup", "sqlite3"]) {
-        run("observer", "store_tools");
-    }
-}
-
-/// B19, B63
-#[test]
-fn a_restore_equals_the_last_good_run_of_a_generated_script_under_store() {
-    if has_programs(&["faketime", "nc"]) {
-        let variables = || format!("SEED={} NIGHTS={}", seeds::of_commit(), seeds::sized(4, 9));
-        run_on(&["observer"], "../backup/scenarios/store_nights", &variables);
-    }
-}
-
-/// B7, B27, B62
-#[test]
-fn a_script_keeps_its_directories() {
-    if has_programs(&["faketime", "nc"]) {
-        run("observer", "script_directories");
     }
 }
 

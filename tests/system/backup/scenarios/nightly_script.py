@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Prints a backup script for a seed, node and night: nightly_script.py SEED NODE NIGHT.
 
-The script writes into the current directory, and needs $DATE. Its files depend on nothing else. It
-calls `rest` for a pause, and fails in about every third night but the first.
+The script writes into the current directory, and needs $DATE. Its files depend only on that and on
+what earlier nights have left there. It calls `rest` for a pause, and fails in about every third
+night but the first.
 """
 
 import random
@@ -40,10 +41,18 @@ STEPS = [
     lambda: f"sha256sum {' '.join(files)} >SUMS",
     lambda: f"cp {rng.choice(files)} scratch; wc scratch >>log; rm scratch",
     lambda: "mkdir -p weekly/$DATE",
+    lambda: f"ln -f {rng.choice(files)} linked",
+    lambda: f"ln -sfn {rng.choice(files)} latest",
+    lambda: f"chmod {rng.choice([600, 640, 755])} {rng.choice(files)}",
+    # These work on the files of earlier nights too.
+    lambda: f"[ ! -e copy ] || mv copy copy.1; cp {rng.choice(files)} copy",
+    lambda: f"echo $DATE | dd of=pages bs=1k seek={rng.randrange(9)} conv=notrunc status=none",
+    lambda: f"truncate -s {rng.randrange(9999)} pages",
+    lambda: "find . -type f -name 'db-*' ! -name \"db-$DATE*\" -delete",
 ]
 FAULTS = ["exit 3", "false", "kill -9 $$", "rm -rf ./*; exit 0", "cat missing >half"]
 
-steps = [dump()] + [rng.choice(STEPS)() for _ in range(rng.randrange(3, 9))]
+steps = [dump()] + [rng.choice(STEPS)() for _ in range(rng.randrange(4, 12))]
 steps.insert(rng.randrange(1, len(steps)), "rest")
 if night != "1" and rng.random() < 1 / 3:
     steps.insert(rng.randrange(len(steps) + 1), rng.choice(FAULTS) + " # fault")
