@@ -45,6 +45,8 @@ pub(crate) enum NodeAction<'a> {
     ReadStream,
     /// Read, list, search or compare the files in snapshots.
     ReadFiles,
+    /// The same for a snapshot of the `backup` directory, without what only root may read.
+    ReadDirectory,
     WriteStream,
     /// Mark a snapshot as suspect. `is_writer` tells whether the caller wrote it.
     MarkSuspect {
@@ -108,7 +110,10 @@ impl Action<'_> {
     /// Returns the node whose data the action reveals.
     pub(super) fn node_to_read(&self) -> Option<&str> {
         match *self {
-            Action::OnNode(node, NodeAction::ReadStream | NodeAction::ReadFiles) => Some(node),
+            Action::OnNode(
+                node,
+                NodeAction::ReadStream | NodeAction::ReadFiles | NodeAction::ReadDirectory,
+            ) => Some(node),
             _ => None,
         }
     }
@@ -150,11 +155,14 @@ pub(super) fn decide(
         return require(!is_squashed, Denial::Squashed);
     };
     require(!is_squashed || needs_no_root(tree, observer, node, action), Denial::Squashed)?;
-    let reads = matches!(action, NodeAction::ReadStream | NodeAction::ReadFiles);
+    let reads = matches!(
+        action,
+        NodeAction::ReadStream | NodeAction::ReadFiles | NodeAction::ReadDirectory
+    );
     require(reads || may_write(node), Denial::OutOfScope)?;
 
     let is_open_to_all = match action {
-        NodeAction::ReadStream | NodeAction::ReadFiles => true,
+        NodeAction::ReadStream | NodeAction::ReadFiles | NodeAction::ReadDirectory => true,
         NodeAction::WriteStream => !is_tree_node_name(name.as_bytes()),
         NodeAction::MarkSuspect { is_writer } => is_writer,
         NodeAction::Control { file: RUN, text } => text.trim() != CANCEL && keeps_all(tree, node),
@@ -210,7 +218,8 @@ fn latest_manifest(tree: &Tree, node: Ino) -> Option<Vec<u8>> {
 }
 
 /// Returns whether an observer whose root is squashed may do `action`: an ordinary user could, or
-/// the observer reads what it has backed up itself. It never reads another host's data.
+/// the observer reads what it has backed up itself. It reads another host's data only in a `backup`
+/// directory that it may write.
 fn needs_no_root(
     tree: &Tree,
     observer: Option<ObserverId<'_>>,
@@ -223,6 +232,11 @@ fn needs_no_root(
 
     match action {
         NodeAction::ReadFiles => runs_node,
+        // The files that it writes there are read from the snapshots.
+        NodeAction::ReadDirectory => {
+            observer.is_some_and(|it| tree.manages_node(it, node))
+                && stream.is_some_and(|it| it.is_directory() && tree.opens_for_users(it.ino, true))
+        }
         // The mode of a `backup` directory says nothing about who may read its former contents.
         NodeAction::ReadStream => {
             // A dump is usually created with mode 644, and root there can become any user.

@@ -131,7 +131,7 @@ pub struct Attributes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MarkedSize {
     Stored(u64),
-    /// The size of the last stored version. A spool has a later one.
+    /// The last size that the tree was told. A spool has the present version.
     Outdated(u64),
 }
 

@@ -15,6 +15,17 @@ pub(crate) fn newest(
     Ok(all.find(|it| it.directory && !it.is_outsider() && is_wanted(it)))
 }
 
+/// Returns the snapshots that the node's `backup` is read from. The files of a directory are also
+/// in its newest snapshot, even if that is suspect.
+pub(crate) fn in_use(catalog: &dyn Catalog, node: &str) -> Result<Vec<String>, Error> {
+    let Some(latest) = catalog.latest(node)? else { return Ok(Vec::new()) };
+
+    let mut later = newest_first(catalog, node)?.take_while(|(name, _)| *name != latest);
+    let newest = later.find(|(_, it)| it.whole_directory.is_some()).map(|(name, _)| name);
+    drop(later);
+    Ok(newest.into_iter().chain([latest]).collect())
+}
+
 /// Returns the failures that were open at a snapshot, and whose snapshots no operator has
 /// forgotten.
 pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFailure> {

@@ -13,6 +13,7 @@
 
 use super::prune_budget::{Budget, DeferredRepack, PruneObserver};
 use super::retention::{RetentionPlan, candidates};
+use crate::backup::catalog::directories;
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{Engine, PrunePlan};
 use crate::backup::file_id::{FileId, FileKind};
@@ -157,14 +158,14 @@ impl Pruner {
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
         let note = Note { at: timestamp(now), by: self.peers.me().name };
-        let latest = self.catalog.latest(node)?;
+        let in_use = directories::in_use(&*self.catalog, node)?;
         for (name, is_unwanted) in plan.decisions() {
             let was_marked = std::cell::Cell::new(false);
             let manifest = self.catalog.amend(node, name, &|manifest| {
                 was_marked.set(manifest.going.is_some());
                 if is_unwanted && manifest.held.is_none() {
                     manifest.going.get_or_insert_with(|| note.clone());
-                } else if !manifest.is_forgotten() || latest.as_deref() == Some(name) {
+                } else if !manifest.is_forgotten() || in_use.iter().any(|it| it == name) {
                     manifest.going = None;
                 }
             });

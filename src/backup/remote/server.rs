@@ -8,12 +8,13 @@ use crate::backup::ingest::sink::Origin;
 use crate::backup::ingest::writer::Writer;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::{Backup, keepalive};
-use crate::backup_api::snapshots::{Snapshot, SnapshotStore};
+use crate::backup_api::snapshots::{Snapshot, SnapshotEntry, SnapshotStore};
 use crate::backup_api::streams::{StreamDone, StreamSink, StreamSource, StreamStore};
 use crate::cluster::Cluster;
-use crate::error::errno_of;
+use crate::error::{Error, errno_of};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Service};
+use crate::tree::Kind;
 use crate::util::threads;
 use crossbeam_channel::bounded;
 use rustix::io::Errno;
@@ -81,7 +82,11 @@ impl Server {
             Request::LatestStream { node } => (node, NodeAction::ReadStream),
             Request::Open { of, file: None } => (&of.node, NodeAction::ReadStream),
             Request::Open { of, .. } | Request::List { of, .. } => {
-                (&of.node, NodeAction::ReadFiles)
+                let is_limited = !self.may_read_all(&of.node) && self.is_of_directory(of);
+                (
+                    &of.node,
+                    if is_limited { NodeAction::ReadDirectory } else { NodeAction::ReadFiles },
+                )
             }
             Request::Control { node, file, text: bytes } => {
                 text = String::from_utf8_lossy(bytes);
@@ -98,18 +103,33 @@ impl Server {
         self.backup.writer_of(&*self.cluster, &self.caller, node)
     }
 
+    fn may_read_all(&self, node: &str) -> bool {
+        let action = Action::OnNode(node, NodeAction::ReadFiles);
+        self.backup.authorize(&*self.cluster, &self.caller, action).is_ok()
+    }
+
+    /// A part from another host has files that were never in the directory together with its own.
+    fn is_of_directory(&self, snapshot: &Snapshot) -> bool {
+        let is_open = |it: Manifest| it.directory && (!it.is_part() || self.has_written(snapshot));
+        self.manifest(snapshot).is_ok_and(is_open)
+    }
+
     fn has_written(&self, snapshot: &Snapshot) -> bool {
+        self.manifest(snapshot).is_ok_and(|it| it.writer == self.writer(&snapshot.node).name)
+    }
+
+    fn manifest(&self, snapshot: &Snapshot) -> Result<Manifest, Error> {
         let catalog = &self.backup.catalog;
         let read = || catalog.manifest(&snapshot.node, &snapshot.manifest);
-        // Another replica may have committed the snapshot a moment ago.
-        let json = read().or_else(|_| catalog.now().and_then(|_| read()));
 
-        let manifest = json.and_then(|json| Manifest::from_json(&json));
-        manifest.is_ok_and(|it| it.writer == self.writer(&snapshot.node).name)
+        // Another replica may have committed the snapshot a moment ago.
+        Manifest::from_json(&read().or_else(|_| catalog.now().and_then(|_| read()))?)
     }
 
     fn execute(&mut self, request: Request) -> io::Result<Reply> {
         let backup = Arc::clone(&self.backup);
+        let hides_roots =
+            matches!(&request, Request::List { of, .. } if !self.may_read_all(&of.node));
         let Server { call, sink, source, .. } = self;
         match request {
             Request::Begin { node, is_directory } => {
@@ -150,7 +170,8 @@ impl Server {
                 let listing =
                     run_with_keepalive(call, move || backup.list(&of, directory.as_ref()))?;
                 for part in listing.chunks(ENTRIES_PER_FRAME) {
-                    call.send(&Reply::Entries(part.to_vec()))?;
+                    let shown = part.iter().filter(|it| !hides_roots || !is_only_for_root(it));
+                    call.send(&Reply::Entries(shown.cloned().collect()))?;
                 }
             }
             Request::Control { node, file, text } => {
@@ -163,6 +184,12 @@ impl Server {
         }
         Ok(Reply::Done)
     }
+}
+
+fn is_only_for_root(entry: &SnapshotEntry) -> bool {
+    let needed = if entry.kind == Kind::Directory { 0o5 } else { 0o4 };
+    let of_users = if entry.gid == 0 { entry.mode } else { entry.mode | entry.mode >> 3 };
+    entry.uid == 0 && of_users & needed != needed
 }
 
 /// Starts an asynchronous operation and waits for its result, sending keep-alives meanwhile.

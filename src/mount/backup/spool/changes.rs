@@ -5,11 +5,16 @@ use super::local::Holds;
 use super::state::{BusyGuard, SpooledBackup};
 use super::{SpooledBackups, backup_directory_of, is_empty, path_below, spill};
 use crate::backup_api::delivered_files::NameHash;
-use crate::limits::DIRECTORY_NAMES_MAX;
+use crate::limits::{DIRECTORY_NAMES_MAX, XATTRS_BYTES_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountCore};
-use crate::tree::{Command, Ino, NewNode, Refusal, RenameMode, Reply, Time, TimeOrStamp, Tree};
+use crate::tree::{
+    Command, DATA_XATTR, Ino, NewNode, Refusal, RenameMode, Reply, Time, TimeOrStamp, Tree,
+};
 use std::sync::Arc;
+
+/// The room that the xattrs of a file must leave for its mark.
+const MARK_BYTES_MAX: usize = 256;
 
 /// An in-flight command in a `backup` directory.
 pub struct SpoolOperation {
@@ -29,6 +34,7 @@ struct Effect {
     names: isize,
     /// The inode that loses a name, with that name and the inode's time.
     unlinked: Option<(Ino, NameHash, Time)>,
+    renamed: Option<Ino>,
     /// The inode whose attributes change, and whether it gets a time of the caller's choice.
     changed: Option<(Ino, bool)>,
 }
@@ -61,6 +67,11 @@ impl SpooledBackups {
         let directory = backup_directory_of(&tree, target);
         check(&tree, command, directory)?;
         let Some(directory) = directory else { return Ok(None) };
+
+        // The tree will refuse it, so it must keep no other host out.
+        if !self.may_change(&tree, target) {
+            return Ok(None);
+        }
         let effect = Effect::of(&tree, command, directory);
         let is_claimed = self.claimant(&tree, directory, Claim::Writer) == Claimant::Other;
         drop(tree);
@@ -88,13 +99,20 @@ impl SpooledBackups {
         Ok(Some(SpoolOperation { guard, effect }))
     }
 
+    fn may_change(&self, tree: &Tree, ino: Ino) -> bool {
+        self.core.cluster.session().is_none_or(|session| {
+            tree.session_may_write(session, ino) && tree.backups_admit_opening(session, ino)
+        })
+    }
+
     /// Has the backup wait for a thread's process, and check its exit status. May block on
     /// processes.
     pub(super) fn add_writer(&self, backup: &SpooledBackup, thread: u32, file: Option<Ino>) {
         let lineage = backup.writers.lock().add(thread, backup.directory, file);
+        let Some(lineage) = lineage else { return };
 
         // If this fails, so does the first write.
-        lineage.inspect(|it| drop(backup.note_unstored(it)));
+        let _ = backup.note_unstored(&lineage);
     }
 }
 
@@ -111,6 +129,13 @@ fn check(tree: &Tree, command: &Command, directory: Option<Ino>) -> Result<(), R
             if directory.is_some() && name.starts_with(b"user.keepfs.") =>
         {
             return Err(Refusal::NotPermitted);
+        }
+        Command::SetXattr { ino, name, value, .. } if directory.is_some() => {
+            let others =
+                tree.xattr_entries(*ino).filter(|(it, _)| *it != &**name && *it != DATA_XATTR);
+            let bytes: usize = others.map(|(name, value)| name.len() + value.len()).sum();
+            let fits = bytes + name.len() + value.len() + MARK_BYTES_MAX <= XATTRS_BYTES_MAX;
+            return if fits { Ok(()) } else { Err(Refusal::NoSpace) };
         }
         _ => false,
     };
@@ -150,9 +175,10 @@ impl Effect {
                 ..adding
             },
             Command::Link { ino, .. } => Effect { changed: Some((*ino, false)), ..adding },
-            Command::Rename { to, new_name, how, .. } => {
+            Command::Rename { from, name, to, new_name, how } => {
+                let renamed = tree.lookup(*from, name).ok();
                 let unlinked = unlinked(to, new_name).filter(|_| *how != RenameMode::Exchange);
-                Effect { names: -isize::from(unlinked.is_some()), unlinked, ..adding }
+                Effect { names: -isize::from(unlinked.is_some()), unlinked, renamed, ..adding }
             }
             Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 Effect { names: -1, unlinked: unlinked(parent, name), ..Effect::default() }
@@ -196,6 +222,7 @@ impl SpoolOperation {
         changes.has_any = true;
         changes.has_file |= effect.adds_file;
 
+        changes.renamed.extend(effect.renamed);
         changes.removed.extend(removed.map(|(ino, name, mtime)| (ino, (name, mtime))));
         if let Some((ino, true)) = effect.changed {
             changes.opened.entry(ino).and_modify(|it| it.has_own_time = true);

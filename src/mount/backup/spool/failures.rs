@@ -49,8 +49,10 @@ impl Judge<'_, '_> {
         for position in 0..self.items.len() {
             let Item { attributes, ref file, .. } = self.items[position];
             let opened = opened.get(&attributes.ino).filter(|_| file.is_some());
-            let is_changed = opened.is_some_and(|it| it.is_changed);
-            let was_stopped = file.is_some() && interrupted.contains(&attributes.ino);
+            let is_here = file.as_ref().is_some_and(|it| it.local.is_some());
+            let is_changed = is_here && opened.is_some_and(|it| it.is_changed);
+            let is_cut = file.as_ref().is_some_and(|it| it.mark.has_failed);
+            let was_stopped = is_here && interrupted.contains(&attributes.ino);
 
             if let Some(opened) = opened.filter(|_| has_failed(attributes.ino)) {
                 // `gzip` and `cp -p` give a file the time of another, which may be cut.
@@ -65,6 +67,9 @@ impl Judge<'_, '_> {
                 self.set_failed(position, false)?;
             } else if was_stopped && !self.is_in_good_snapshot(position)? {
                 stopped.add(self.items, position);
+                self.set_failed(position, true)?;
+            } else if is_cut && self.changes.renamed.contains(&attributes.ino) {
+                // It may have taken the place of a good file only now.
                 self.set_failed(position, true)?;
             }
         }
@@ -111,12 +116,22 @@ impl Judge<'_, '_> {
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
         let path = path_of(self.items, position);
-        let Some(file) = &mut self.items[position].file else { return Ok(()) };
+        let Item { attributes, file: Some(file), .. } = &mut self.items[position] else {
+            return Ok(());
+        };
         let mark = &mut file.mark;
+
+        // A user must not get another's file by putting a cut one at its path.
+        let is_own = |it: &FileVersion| [0, it.uid].contains(&attributes.uid);
+        let is_good = |it: &FileVersion| {
+            !mark.has_failed || mark.stored.is_none_or(|cut| cut.data != it.data)
+        };
+        let last_good =
+            || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own).filter(is_good));
 
         mark.stand_in = match mark.stand_in {
             _ if !has_failed => None,
-            None => (self.stored)()?.last_good(&path)?.or(mark.stored.filter(|_| !mark.has_failed)),
+            None => last_good()?.or(mark.stored.filter(|_| !mark.has_failed)),
             earlier => earlier,
         };
         mark.has_failed = has_failed;

@@ -194,6 +194,12 @@ impl SpoolFile {
         })
     }
 
+    /// Notes that the local copy is not the file's present data.
+    pub(super) fn outdate(&self, local: &mut Local) {
+        local.holds = Holds::Nothing;
+        *self.shown.lock() = Shown::default();
+    }
+
     /// Syncs the local copy if there is one. Blocks on the disk.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let has_copy = self.local.lock().holds != Holds::Nothing;

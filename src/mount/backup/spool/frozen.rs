@@ -22,12 +22,16 @@ impl FrozenFile {
         local.frozen = Some(Frozen { size, copy: None });
         FrozenFile { file: Arc::clone(file), size, offset: 0, live: None }
     }
+
+    pub fn remaining(&self) -> u64 {
+        self.size - self.offset
+    }
 }
 
 impl Read for FrozenFile {
     /// Fails with EAGAIN if the version could not be kept.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = (self.size - self.offset).min(buffer.len() as u64) as usize;
+        let length = self.remaining().min(buffer.len() as u64) as usize;
         if length == 0 {
             return Ok(0);
         }

@@ -88,6 +88,11 @@ impl SpooledBackups {
             Whereabouts::Elsewhere => (Source::Nowhere, false),
         };
 
+        // Another host has taken the file over, so the local copy must never get a mark again.
+        if let Some((spooled, local)) = spooled.as_ref().zip(local.as_mut()).filter(|_| !has_copy) {
+            spooled.outdate(local);
+        }
+
         let copy = spooled.as_ref().zip(local.as_deref_mut()).filter(|_| has_copy);
         let (local, frozen) = copy.map_or((None, None), |(spooled, local)| {
             let frozen = (source == Source::Spool).then(|| FrozenFile::new(spooled, local));

@@ -6,10 +6,15 @@ use super::items::{FileItem, Item, Source, path_of};
 use super::stored::{SourceReader, StoredFile, StoredFiles};
 use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, RemarkKind};
 use crate::backup_api::streams::StreamSource;
-use crate::tree::{Attributes, DataMark, FileVersion, Kind, StoredData, Tree};
+use crate::tree::{Attributes, DataMark, FileVersion, Ino, Kind, StoredData, Tree};
 use foldhash::{HashMap, HashSet};
+use rustix::io::Errno;
 use std::collections::VecDeque;
-use std::io::{self, Cursor, Read};
+use std::io::{self, Cursor, ErrorKind, Read};
+
+/// A snapshot begins again if more than this is still to be read of a file that has been removed.
+/// Smaller ones must not stop it, or one in a busy directory would never end.
+const REMOVED_BYTES_MAX: u64 = 1 << 30;
 
 /// The stored data that the replica lacks.
 #[derive(Default)]
@@ -30,7 +35,7 @@ pub(super) struct Prepared {
 
 /// The data of one [`Data::Follows`].
 pub(super) enum Piece {
-    Local(FrozenFile),
+    Local(FrozenFile, Ino),
     Memory(Cursor<Vec<u8>>),
     Stored(Box<StoredFile>),
     Reading(Box<dyn StreamSource>, u64),
@@ -121,7 +126,9 @@ fn choose(
 impl Version {
     fn attributes(&self, present: Attributes) -> Attributes {
         let Some(FileVersion { mtime, mode, uid, gid, .. }) = self.earlier else { return present };
-        Attributes { mtime, mode, uid, gid, ..present }
+
+        // A `chmod` since then may have made the file private.
+        Attributes { mtime, mode: mode & (present.mode | !0o077), uid, gid, ..present }
     }
 }
 
@@ -147,7 +154,7 @@ fn present_version(
         Source::Snapshot(data) => return stored(data, lacking),
         Source::Spool => {
             let frozen = file.frozen.take().expect("a local copy that is sent is frozen");
-            (frozen.size, Piece::Local(frozen), Some(position))
+            (frozen.size, Piece::Local(frozen, attributes.ino), Some(position))
         }
         Source::Tree => {
             let bytes = tree.read(attributes.ino, 0, usize::MAX).unwrap_or_default();
@@ -197,13 +204,22 @@ pub(super) struct Pieces<'a> {
     pub pieces: VecDeque<Piece>,
     /// Set if a piece is in a snapshot.
     pub stored: Option<&'a StoredFiles>,
+    pub is_removed: &'a dyn Fn(Ino) -> bool,
+    /// Whether a change of the directory has ended the reading.
+    pub is_overtaken: bool,
 }
 
 impl Read for Pieces<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some(piece) = self.pieces.front_mut() {
             let length = match piece {
-                Piece::Local(file) => file.read(buffer)?,
+                Piece::Local(file, ino) => {
+                    let is_in_vain =
+                        file.remaining() > REMOVED_BYTES_MAX && (self.is_removed)(*ino);
+                    let read =
+                        if is_in_vain { Err(Errno::AGAIN.into()) } else { file.read(buffer) };
+                    read.inspect_err(|it| self.is_overtaken = it.kind() == ErrorKind::WouldBlock)?
+                }
                 Piece::Memory(bytes) => bytes.read(buffer)?,
                 Piece::Stored(file) => {
                     let stored = self.stored.expect("the piece was found in a snapshot");

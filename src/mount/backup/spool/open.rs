@@ -14,7 +14,8 @@ use crate::backup_api::streams::{StreamSource, wait};
 use crate::mount::Caller;
 use crate::mount::kernel::errno;
 use crate::tree::{
-    Command, DATA_XATTR, DataMark, Ino, SetAttributes, StoredData, TimeOrStamp, XattrMode,
+    Command, DATA_XATTR, DataMark, Ino, SessionId, SetAttributes, StoredData, TimeOrStamp,
+    XattrMode,
 };
 use crate::util::disk_reserve;
 use parking_lot::Mutex;
@@ -96,6 +97,10 @@ impl SpooledBackups {
 
             spooled.shown.lock().stamped.take_if(|_| !is_new);
             self.add_writer(backup, caller.pid, Some(ino));
+
+            let lineage = backup.writers.lock().lineage(caller.pid);
+            self.note_writer_of_run(directory, &lineage);
+            self.update_label(directory);
         }
 
         let stored = stored.map(|data| InSnapshot { data, directory, path, source: None.into() });
@@ -136,8 +141,7 @@ impl SpooledBackups {
             }
         };
 
-        local.holds = Holds::Nothing;
-        *file.shown.lock() = Default::default();
+        file.outdate(&mut local);
         Ok(Some(data))
     }
 }
@@ -169,10 +173,6 @@ impl OpenSpooled {
     pub(in crate::mount) fn size(&self) -> u64 {
         let stored = self.stored.as_ref().filter(|_| !self.spooled.shown.lock().has_size);
         stored.map_or(self.spooled.size(), |it| it.data.size)
-    }
-
-    pub(in crate::mount) fn is_writable_in_directory(&self) -> bool {
-        self.busy.is_some()
     }
 
     /// Writes at `offset`, or at the end if that is `None`. A failure makes the snapshot suspect,
@@ -221,10 +221,32 @@ impl OpenSpooled {
         }
     }
 
-    /// See [`super::writers::Writers::closed_by`].
-    pub(in crate::mount) fn closed_by(&self, opener: u32) {
-        if let Some(BusyGuard(backup)) = &self.busy {
+    pub(in crate::mount) fn is_writable_in_directory(&self) -> bool {
+        self.busy.is_some()
+    }
+
+    /// Handles a close, before the reply. `opener` is set if that process has opened the file.
+    pub(in crate::mount) fn flush(&self, spool: &SpooledBackups, opener: Option<u32>) {
+        let Some(BusyGuard(backup)) = &self.busy else { return };
+        if let Some(opener) = opener {
             backup.writers.lock().closed_by(opener, backup.directory, self.ino);
+        }
+
+        // A fence admits the mark only while the writer has its lock. Other hosts then find the
+        // file in the snapshot by its time, but need its size at once.
+        let local = self.spooled.local.lock();
+        let tree = spool.core.cluster.tree();
+        let is_fenced = !tree.passes_fences(self.ino, SessionId::NONE);
+        let in_tree = tree.data_mark(self.ino);
+        drop(tree);
+
+        let mark = DataMark { written_size: Some(self.spooled.size()), ..in_tree };
+        if is_fenced
+            && local.holds == Holds::Unstored
+            && is_ours(&in_tree, spool.id)
+            && mark != in_tree
+        {
+            let _ = spool.submit_and_wait(set_mark(self.ino, &mark));
         }
     }
 
@@ -247,7 +269,6 @@ impl OpenSpooled {
 
         // If another host has taken the file over meanwhile, the snapshot reports that.
         if !self.has_changed.load(Ordering::Relaxed) {
-            spool.update_label(backup.directory);
             self.take_over(spool, local, keeps_data)?;
             self.has_changed.store(true, Ordering::Relaxed);
         }
@@ -295,6 +316,7 @@ impl OpenSpooled {
             spool.submit_and_wait(set_mark(self.ino, &mark))?;
         }
         local.holds = Holds::Unstored;
+        local.changes += 1;
         Ok(())
     }
 

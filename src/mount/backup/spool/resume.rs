@@ -6,6 +6,7 @@
 
 use super::local::{Holds, Whereabouts};
 use super::state::SpooledBackup;
+use super::store_runs::OWN_BITS;
 use super::{SpooledBackups, files};
 use crate::cluster::Failure;
 use crate::cluster::mount_host::is_clone;
@@ -26,10 +27,15 @@ const ID: &str = "id";
 /// How far the clocks of this host and of the cluster may differ.
 const CLOCK_SLACK_SECONDS: i64 = 2;
 
-/// Returns the id of a spool, or a new one if it has none.
-pub(super) fn spool_id(spool: Option<&Path>) -> u64 {
-    let stored = spool.and_then(|it| fs::read_to_string(it.join(ID)).ok()?.parse().ok());
-    stored.unwrap_or_else(|| RandomState::new().hash_one(spool))
+/// Returns the id of a spool, or a new one if it has none. Like the owners of the locks of runs, it
+/// begins with the hash of the mount point, so the next daemon frees its claims in any case.
+pub(super) fn spool_id(spool: Option<&Path>, mount_hash: u64) -> u64 {
+    let random = || mount_hash & !OWN_BITS | RandomState::new().hash_one(()) & OWN_BITS;
+    spool.and_then(stored_id).unwrap_or_else(random)
+}
+
+fn stored_id(spool: &Path) -> Option<u64> {
+    fs::read_to_string(spool.join(ID)).ok()?.parse().ok()
 }
 
 /// The contents of `unstored`.
@@ -74,7 +80,7 @@ impl SpooledBackups {
         let mut is_saved = self.is_id_saved.lock();
         let Some(spool) = self.spool.as_deref().filter(|_| !*is_saved) else { return Ok(()) };
 
-        if spool_id(Some(spool)) != self.id {
+        if stored_id(spool) != Some(self.id) {
             files::make_directory(spool)?;
             let mut file = File::create(spool.join(ID))?;
             file.write_all(self.id.to_string().as_bytes())?;

@@ -65,9 +65,15 @@ impl SpooledBackups {
         lacking: &mut HashSet<StoredData>,
     ) -> io::Result<Attempt> {
         let directory = backup.directory;
+        let has_other_writer =
+            |tree: &Tree| self.claimant(tree, directory, Claim::Writer) == Claimant::Other;
+        if has_other_writer(&self.core.cluster.tree()) {
+            return Ok(Attempt::OtherWriter);
+        }
+
         let session = self.take_claim(directory, Claim::Snapshot).map_err(errno::io_of_failure)?;
         let tree = self.core.cluster.frozen();
-        if self.claimant(&tree, directory, Claim::Writer) == Claimant::Other {
+        if has_other_writer(&tree) {
             return Ok(Attempt::OtherWriter);
         }
 
@@ -140,11 +146,17 @@ impl SpooledBackups {
         let stored_files = OnceCell::new();
         let Prepared { listing, pieces, owners } =
             self.prepare(&mut moment, lacking, &stored_files)?;
-        let mut data = Pieces { pieces, stored: stored_files.get() };
-        let outcome = store.store_directory(&node, &listing, &mut data)?;
+        let is_removed =
+            &|ino| self.core.cluster.tree().attributes(ino).is_none_or(|it| it.links == 0);
+        let mut data =
+            Pieces { pieces, stored: stored_files.get(), is_removed, is_overtaken: false };
+        let outcome = store.store_directory(&node, &listing, &mut data);
+        if data.is_overtaken {
+            return Ok(Attempt::Again);
+        }
         drop(data);
 
-        let (stored, names) = match outcome {
+        let (stored, names) = match outcome? {
             DirectoryOutcome::Stored(stored, names) => (stored, names),
             DirectoryOutcome::Lacks(more) => {
                 let known = lacking.len();
@@ -159,9 +171,10 @@ impl SpooledBackups {
         lacking.clear();
 
         self.name_new_data(&mut moment, &owners, &names)?;
-        self.write_marks(moment.session, &moment.items).map_err(errno::io_of_failure)?;
+        let marked =
+            self.write_marks(moment.session, &moment.items).map_err(errno::io_of_failure)?;
 
-        let verdict = if stored.flaw.is_none() { Ok(()) } else { Err(Errno::IO) };
+        let verdict = if stored.flaw.is_none() { marked } else { Err(Errno::IO) };
         let bytes = listing.entries.iter().filter_map(|it| it.data).map(|it| it.size()).sum();
         let snapshot = RunSnapshot { name: stored.snapshot, bytes, flaw: stored.flaw };
         self.note_run_snapshot(&moment.run, Some(snapshot));
@@ -223,11 +236,16 @@ impl SpooledBackups {
         Ok(prepared)
     }
 
-    /// Commits the marks that have changed. One that the tree refuses, as for a fence, stays in
-    /// memory for the next snapshot.
-    fn write_marks(&self, session: SessionId, items: &[Item<'_>]) -> Result<(), Failure> {
+    /// Commits the marks that have changed. One that the tree refuses stays in memory for the next
+    /// snapshot. Returns the error for the commits if the tree has no room for one.
+    fn write_marks(
+        &self,
+        session: SessionId,
+        items: &[Item<'_>],
+    ) -> Result<Result<(), Errno>, Failure> {
         let is_new = |item: &&Item<'_>| item.file.as_ref().is_some_and(|it| it.mark != it.in_tree);
         let changed = Vec::from_iter(items.iter().filter(is_new));
+        let mut marked = Ok(());
 
         for batch in changed.chunks(WORK_IN_ONE_ENTRY_MAX) {
             let (sender, answers) = unbounded();
@@ -240,10 +258,24 @@ impl SpooledBackups {
             }
             drop(sender);
 
-            let mut failures = answers.iter().filter_map(Result::err);
-            failures.find(|it| !matches!(it, Failure::Refused(_))).map_or(Ok(()), Err)?;
+            for failure in answers.iter().filter_map(Result::err) {
+                let errno = Errno::from_raw_os_error(failure.errno_with_quotas());
+                match failure {
+                    Failure::Refused(_) if [Errno::NOSPC, Errno::DQUOT].contains(&errno) => {
+                        marked = Err(errno)
+                    }
+                    Failure::Refused(_) => {}
+                    unconfirmed => return Err(unconfirmed),
+                }
+            }
         }
-        Ok(())
+
+        if let Err(errno) = marked {
+            log::error!(
+                "other hosts cannot see the sizes of files in a `backup` directory: {errno}"
+            );
+        }
+        Ok(marked)
     }
 
     /// Calls `submit` while no writer can put a mark of its own before this one.
@@ -279,6 +311,7 @@ impl Item<'_> {
         let mark = &mut self.file.as_mut().expect("only a file has data").mark;
         mark.stored = Some(FileVersion::of(&self.attributes, data));
         mark.writer = None;
+        mark.written_size = None;
     }
 }
 

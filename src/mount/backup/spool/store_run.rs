@@ -26,6 +26,10 @@ pub(super) struct RunId {
 pub(super) struct StoreRun {
     pub number: u64,
     pub command: CommandHash,
+    /// The process of `store`, if the daemon can see it.
+    pub caller: Option<u32>,
+    /// Whether a program that it has not started has written a file meanwhile.
+    pub is_shared: bool,
     /// Whether the directory had only what this command line has left.
     pub has_only_own_files: bool,
     pub start: Start,
@@ -92,6 +96,8 @@ impl StoreRun {
         StoreRun {
             number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             command,
+            caller: None,
+            is_shared: false,
             has_only_own_files: false,
             start: Start::Keep,
             holder,

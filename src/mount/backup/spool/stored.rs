@@ -54,14 +54,14 @@ impl StoredFiles {
         let good = self.snapshots.iter().find(|(_, it)| it.is_complete);
         let Some((snapshot, _)) = good else { return Ok(None) };
 
-        Ok(self.at_path(snapshot, path)?.map(|it| it.version()))
+        self.version_at(snapshot, path)
     }
 
     /// Returns the newest snapshot's version of `path` if it has the time, owner and mode of
     /// `file`. A file is stored before it gets its mark, which can fail.
     pub fn unmarked(&self, path: &[u8], file: &Attributes) -> io::Result<Option<FileVersion>> {
         let Some((snapshot, _)) = self.snapshots.first() else { return Ok(None) };
-        let version = self.at_path(snapshot, path)?.map(|it| it.version());
+        let version = self.version_at(snapshot, path)?;
 
         Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
     }
@@ -114,6 +114,14 @@ impl StoredFiles {
             }
         }
         Ok(found)
+    }
+
+    /// A host that may not read the snapshot must still be able to make the next one.
+    fn version_at(&self, snapshot: &Snapshot, path: &[u8]) -> io::Result<Option<FileVersion>> {
+        match self.at_path(snapshot, path) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(None),
+            found => Ok(found?.map(|it| it.version())),
+        }
     }
 
     fn at_path(&self, snapshot: &Snapshot, path: &[u8]) -> io::Result<Option<StoredFile>> {

@@ -54,6 +54,11 @@ impl Writers {
         is_new.then(|| writer.lineage.clone())
     }
 
+    /// Returns the lineage of a thread that was added, or that of process 0.
+    pub fn lineage(&self, thread: u32) -> Vec<u32> {
+        self.living.get(&self.process_of(thread)).map_or(vec![0], |it| it.lineage.clone())
+    }
+
     fn process_of(&self, thread: u32) -> u32 {
         match thread == 0 || self.living.contains_key(&thread) {
             true => thread,

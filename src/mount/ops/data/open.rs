@@ -454,10 +454,11 @@ impl Mount {
                     mount.flush_truncated(caller, &handle, owner, session, reply);
                 });
             }
-            HandleKind::Spooled(open) if handle.opener == caller.pid => {
+            HandleKind::Spooled(open) if open.is_writable_in_directory() => {
                 let open = Arc::clone(open);
+                let opener = (handle.opener == caller.pid).then_some(caller.pid);
                 self.core.pending.pool.run(move || {
-                    open.closed_by(caller.pid);
+                    open.flush(&mount.spool, opener);
                     mount.locks.unlock_at_flush(caller, ino, owner, || reply.ok());
                 });
             }
