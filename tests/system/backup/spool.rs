@@ -1,14 +1,19 @@
-//! Tests of spooled backups, where a node's `backup` entry is a staging directory.
+//! Tests of copies into a `backup` directory. `scenarios/directories.rs` has more.
 
 use super::fixture::{BackupFixture, CREATE_SPECIAL_FILES, LIST};
 use crate::support::{can_mount, has_programs};
 
 /// Prints the state and the problem of the newest snapshot.
 const NEWEST: &str = "$k backup list --json --at $b | jq -r '.[-1] | .state, .problem'";
+/// Succeeds if no host has the lock that lasts from its first write until the snapshot.
+const IS_STORED: &str = "locks=$(cat $c/.keepfs/locks); [[ $locks != *node/web/backup* ]]";
+/// Ends all failures, by writing their names again.
+const REPAIR: &str =
+    "cd $a$n/backup; for file in one *; do echo good > $file; done; echo > ../commit";
 
-/// B27: files copied into the staging directory become one snapshot and are then removed from it.
+/// B27: each copy becomes one snapshot with all metadata, and its files stay.
 #[test]
-fn staged_files_become_one_snapshot_and_are_removed() {
+fn copied_files_become_one_snapshot_and_stay() {
     if !can_mount() || !has_programs(&["rsync", "sqlite3", "jq"]) {
         return;
     }
@@ -16,28 +21,36 @@ fn staged_files_become_one_snapshot_and_are_removed() {
     runs.sh(&format!(
         "{CREATE_SPECIAL_FILES}; ln -s $(printf ./%.0s {{1..99}})sub $(printf %0200d); mkdir $a$n/backup"
     ));
-    for (number, copy) in ["cp -a $s $a$n/backup", "rsync -aHX $s $b$n/backup"].iter().enumerate() {
+    let copies = ["cp -a $s $a$n/backup", "rm -r $b$n/backup/files; rsync -aHX $s $b$n/backup"];
+    for (number, copy) in copies.iter().enumerate() {
         runs.sh(copy);
-        runs.until(r#"left=$(find {$a,$b,$c}$n/backup -mindepth 1); test -z "$left""#);
+        runs.until(IS_STORED);
         assert_eq!(runs.snapshots(), number + 1);
         runs.sh("rm -rf $s.back; $k backup restore web $s.back --verify --at $c");
         let list = |of| runs.sh(&format!("{LIST}; list {of}"));
         assert_eq!(list("$s.back/files"), list("$s"), "{copy}");
-        runs.sh("cmp $s/sub/large $c$n/snapshots/latest/files/files/sub/large");
+        runs.sh("for files in backup snapshots/latest/files; do
+            cmp $s/sub/large $c$n/$files/files/sub/large; done");
     }
     runs.sh("cd $a$n/backup; sqlite3 $s.db 'create table t(x); insert into t values (7)'
         exec 9> log; echo one >&9; echo two >> log; echo three > $a/moved; mv $a/moved .
-        sqlite3 $s.db '.backup db'; exec 9>&-; echo > ../commit; left=$(ls -A); test -z \"$left\"");
+        sqlite3 $s.db '.backup db'; exec 9>&-; echo > ../commit");
     let read = "cd $b$n/snapshots/latest/files; cat log moved; sqlite3 file:db?immutable=1 'select x from t'";
     assert_eq!(runs.sh(read), "one\ntwo\nthree\n7");
     let before = runs.snapshots();
     runs.sh("cd $a$n; echo > backup/0; echo > commit &
         for i in $(seq 30); do echo > backup/$i || true; sleep 0.15; done; wait");
     assert!(runs.snapshots() <= before + 2, "a waiting commit made too many snapshots");
-    runs.until(r#"left=$(ls -A $a$n/backup); test -z "$left""#);
+    runs.until(IS_STORED);
+    runs.sh("diff -r -x files $a$n/backup $b$n/snapshots/latest/files");
     runs.until("grep 'last good = 2' $c$n/status");
     runs.sh("$k backup verify web --at $b");
-    let spooled = format!("find {}/data/*/backup/spool -type f", runs.cluster.dir.path().display());
+
+    runs.sh("rm -r $c$n/backup/*");
+    let spooled = format!(
+        "find {}/data/*/backup/spool -type f ! -name id",
+        runs.cluster.dir.path().display()
+    );
     runs.until(&format!(r#"left=$({spooled}); test -z "$left""#));
 }
 
@@ -53,18 +66,19 @@ fn an_incomplete_copy_is_suspect() {
     assert!(runs.sh(NEWEST).starts_with("suspect\ncp (process"), "{}", runs.sh(NEWEST));
     runs.sh("(echo x; sleep 1; exit 3) | gzip > $a$n/backup/dump.gz || true");
     runs.fails("echo > $a$n/commit", "Input/output error");
-    assert!(runs.sh(NEWEST).ends_with("exit code 3"), "{}", runs.sh(NEWEST));
+    assert!(runs.sh(NEWEST).ends_with("exit code 3 (last file: dump.gz)"), "{}", runs.sh(NEWEST));
 
     for broken in [
         "sleep never > $a$n/backup/nothing",
         "bash -c \"exec > $a$n/backup/d; echo half; kill -9 \\$\\$\"",
         "exec 9> $a$n/backup/log; cp $s/one $a$n/backup; rm $b$n/backup/one; exec 9>&-",
-        "cp $s/one /missing $a$n/backup; while test -e $a$n/backup/one; do sleep 0.1; done
-         cp $s/one $a$n/backup",
     ] {
+        // An open failure would hide a new one that goes unnoticed.
+        runs.sh(REPAIR);
         runs.fails(&format!("set +e; {broken}; echo > $a$n/commit"), "Input/output error");
     }
-    runs.fails("cp $s/one $a$n/backup; rm $a$n/backup/one; echo > $a$n/commit", "No data");
+    runs.sh(REPAIR);
+    runs.fails("cp $s/one $a$n/backup; rm $a$n/backup/*; echo > $a$n/commit", "No data");
     runs.fails("setfattr -n user.keepfs.role -v lock $a$n/backup", "not permitted");
 
     let half = runs.script("exec > $a$n/backup/half; echo half; sleep 600");
@@ -79,6 +93,6 @@ fn an_incomplete_copy_is_suspect() {
     drop(writer);
     runs.cluster.run(&[0]);
     runs.until(&format!("{NEWEST} | grep 'keepfs was stopped'"));
-    runs.until(r#"left=$(ls -A $b$n/backup); test -z "$left""#);
-    assert_eq!(runs.sh("cat $b$n/snapshots/*/files/half"), "half");
+    runs.until(IS_STORED);
+    assert_eq!(runs.sh("cat $b$n/snapshots/*/files/half $b$n/backup/half"), "half\nhalf");
 }

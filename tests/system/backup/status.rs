@@ -145,7 +145,8 @@ fn copied_modes_do_not_expose_snapshots_to_other_users() {
         cp -a $s/one $a$n.dir/backup; echo > $a$n.dir/commit
         umask 077; echo secret > $a$n/backup; cp -p $s/one $a$n/backup
         getfattr -n user.a=b $a$n.dir/snapshots/latest/files/one");
-    assert_eq!(runs.sh("stat -c %a $a$n{,.dir}/snapshots/*/stream | uniq"), "400");
+    assert_eq!(runs.sh("stat -c %a $a$n/snapshots/*/stream | uniq"), "400");
+    assert_eq!(runs.sh("cd $a$n.dir/snapshots/latest; test ! -e stream; stat -c %a files"), "700");
 }
 
 /// B14: a restore that runs out of space removes its partial file.

@@ -63,7 +63,7 @@ fails_with 'Input/output error' eval 'echo rest >&8'
 exec 8>&-
 equal "$(ls o/backup/node/n/snapshots | wc -l)" 1
 
-# A slow copy into a `backup` directory is not split into two snapshots.
+# No part of a slow copy into a `backup` directory is a good snapshot.
 mkdir h/backup/node/d && rm -f h/backup/node/d/backup && mkdir h/backup/node/d/backup
 python3 - <<'END' & copier=$!
 import os, pathlib, time
@@ -78,5 +78,6 @@ soon test -e copying
 restart
 touch restarted
 wait $copier
-soon grep suspect -r --include manifest o/backup/node/d/snapshots
-equal "$(cat o/backup/node/d/snapshots/*/files/{first,second})" 12
+soon sh -c 'cat o/backup/node/d/snapshots/*/files/second'
+equal "$(cat $(dirname o/backup/node/d/snapshots/*/files/second)/{first,second})" 12
+equal "$(jq -r .state o/backup/node/d/snapshots/*/manifest | uniq)" suspect

@@ -31,6 +31,12 @@ for name in commits stores; do
     soon has_health ok $name
 done
 
+: another host removes a cut file before its snapshot, and the next call stores it
+never cut_commits 6 2>/dev/null
+rm $nodes/commits/backup/6
+by_commits 6
+backup restore commits:/6 - 2>/dev/null | cmp - segment
+
 : the failure of one of its own programs fails the commit of a script, also after a snapshot
 by_itself own 'echo 1 >a; echo >../commit'
 for between in : pause; do

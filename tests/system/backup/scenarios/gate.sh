@@ -35,7 +35,10 @@ zk.set(sys.argv[2], sys.stdin.buffer.read())' \
 }
 by_run() { backup run $cell; }
 by_restic() { as_client $cell backup "$work/$cell.d"; }
-by_spool() { mkdir -p $nodes/$cell/backup; cp -r $cell.d $nodes/$cell/backup; echo >$nodes/$cell/commit; }
+by_spool() {
+    mkdir -p $nodes/$cell/backup
+    backup store $cell --replace -- cp -r $cell.d $nodes/$cell/backup
+}
 
 check() {
     local way=$1 fault=$2 cell=$1-$2 good=small line=stream

@@ -101,7 +101,14 @@ soon spilled 63
 # Release 0.1.7 had no limit. Its spool, and whatever else is there, keeps nothing from starting.
 directory=$(find h.data -name spilled)
 touch $n/old{1..1100}
-setfattr -n user.keepfs-spilled $n/old*
+# Only a mount of $EARLIER lets a user set their mark.
+fails_with 'not permitted' setfattr -n user.keepfs-spilled $n/old1
+keepfs role $n --trust e
+$EARLIER mount --name e --state e.data "$(keepfs token --role mount --at o.data)" "$work/e" >>e.log 2>&1 &
+pid[e]=$!
+soon is_ready e
+setfattr -n user.keepfs-spilled e/backup/node/n/old*
+kill ${pid[e]}
 stat -c '%i %n' $n/old* >inodes
 crash
 while read -r inode name; do echo "$name" >"$directory/$inode"; done <inodes

@@ -87,7 +87,7 @@ soon grep -x ready image.log
 never nsenter --mount --target $image sh -c "echo >$work/h/backup/node/files/commit"
 kill $image
 wait $image
-equal "$(ls o/backup/node/files/backup | xargs)" 'later second'
+equal "$(ls o/backup/node/files/backup | xargs)" 'f first later second'
 touch go
 wait $writer
 deliver h

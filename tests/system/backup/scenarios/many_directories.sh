@@ -28,33 +28,35 @@ setpriv --reuid 1001 /usr/bin/python3 churn.py $all/n/backup >said &
 user=$!
 soon test -s said
 holds said '64 Device or resource busy'
-has_threads keepfs-delivery 32
+has_threads keepfs-snapshot 32
+never has_threads keepfs-snapshot 0
 db_works one
 
 # A removed directory is done with when its files are closed, although its writer lives.
 kill -USR1 $user
-soon has_threads keepfs-delivery 0
+soon has_threads keepfs-snapshot 0
 kill $user
 as 1001 sh -c "echo own >$all/n/backup/x"
 echo >$all/n/commit
 
 # One that was moved away is no backup of the node that its new place resembles.
 install -d -m 777 h/db
-as 1001 sh -ec "exec 3>$all/n/backup/y; rm $all/n/backup/y; mv $all/n/backup h/db; mkdir h/db/backup/stays"
-soon has_threads keepfs-delivery 0
+as 1001 sh -ec "exec 3>$all/n/backup/y; rm $all/n/backup/*; mv $all/n/backup h/db; mkdir h/db/backup/stays"
+soon has_threads keepfs-snapshot 0
 equal "$(count db) $(ls h/db/backup)" '1 stays'
 
 # A daemon starts with any number of unfinished copies.
-soon has_threads keepfs-delivery 0
+soon has_threads keepfs-snapshot 0
 exec 3>$all/db/backup/dump
 echo half >&3
-spool=$(dirname "$(find h.data -path '*/spool/*' -name "$(stat -c %i $all/db/backup).*")")
+spool=$(echo h.data/backup/spool/*)
 crash
 { exec 3>&-; } 2>/dev/null || :
-mkdir "$spool"/{900001..901000}.1
+# The second form is that of release 0.1.9.
+mkdir "$spool"/{900001..900500} "$spool"/{900501..901000}.1
 start
 # The thread of the one stream has that name too, until it has set its own.
-has_threads keepfs-delivery 33
-soon has_threads keepfs-delivery 0
-equal "$(ls "$spool")" ''
+has_threads keepfs-snapshot 33
+soon has_threads keepfs-snapshot 0
+soon not compgen -G "$spool/90*"
 grep -q half $all/db/snapshots/*/files/dump

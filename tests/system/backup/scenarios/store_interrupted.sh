@@ -2,6 +2,8 @@
 . "$here/../backup/scenarios/stored_scripts.sh"
 names='handles signaled orphans background killed restarted crashed idle'
 directories $names
+# Each node has several command lines.
+flag=--replace
 for name in $names; do store $name 'echo good >a' 2>/dev/null; done
 keeps_good() { soon has_health failed $1; equal "$(restored $1)" a:good; }
 
@@ -57,7 +59,7 @@ for name in killed restarted crashed idle; do
     *) restart ;;
     esac
     keeps_good $name
-    soon queued backup/node/$name 0
+    soon queued /backup/node/$name 0
     [ $name != killed ] || fails_with 'is still running' store $name 'echo 2 >a'
 
     count=$(count $name)

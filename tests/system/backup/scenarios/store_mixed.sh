@@ -11,3 +11,30 @@ down=1 exits_with 1 store db "$script" 2>/dev/null
 exits_with 1 store db true 2>/dev/null
 soon has_health failed db
 equal "$(states db) $(restored db)" 'complete suspect suspect a:1 b:2'
+
+# The files stay, whether `h` stores the directory itself, or sends it to a replica of 0.1.9.
+export night=1
+directories kept
+grow() {
+    on_disk kept "$1"
+    on=h $2 kept "$1" 2>said
+    is_like disk/kept h/backup/node/kept/backup
+    # A replica of 0.1.9 records a part, which only its name selects alone.
+    restores kept@$(newest kept) disk/kept
+}
+grow 'mkdir d; dump 40 | tee d/a gone >log' adding
+grow 'echo 2 >>log; rm gone' by_itself
+restart
+grow 'echo 3 >>log; mv d e' adding
+
+# A mount of 0.1.9 does not take them for its own, and removes none.
+fails_with busy cp half $nodes/kept/backup
+is_like disk/kept h/backup/node/kept/backup
+
+# Once upgraded, that host reads them and goes on.
+relaunch
+soon is_ready h
+is_like disk/kept $nodes/kept/backup
+cron kept 'echo 4 >>log'
+restores kept
+jq -e .whole_directory $nodes/kept/snapshots/latest/manifest

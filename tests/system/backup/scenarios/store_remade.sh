@@ -16,7 +16,7 @@ rerun=$!
 soon test -e begun
 rm "$point.paused"
 # The worker of the first run has ended when only that of the second is left.
-has_one_worker() { (($(cat /proc/"${pid[o]}"/task/*/comm | grep -c keepfs-delivery) <= 1)); }
+has_one_worker() { (($(cat /proc/"${pid[o]}"/task/*/comm | grep -c keepfs-snapshot) <= 1)); }
 soon has_one_worker
 touch go
 

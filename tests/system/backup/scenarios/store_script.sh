@@ -6,11 +6,11 @@ directories db streams commits anew users jobs settings
 store db '[ -z "$(ls -A)" ] && mkdir day && echo 1 >day/a && sleep 3 && echo 2 >>day/a && cp day/a b' 2>said
 grep -q 'stored 8 B as db@.* on .*o' said
 equal "$(states db) $(restored db)" 'complete b:1 b:2 day/a:1 day/a:2'
-is_empty db
+is_like back h/backup/node/db/backup
 equal "$(echo in | store streams 'cat >input; echo out; echo $KEEPFS_BACKUP_DIR' 2>/dev/null | xargs)" \
     "out $work/h/backup/node/streams/backup"
 equal "$(restored streams)" input:in
-keepfs backup store streams --at h --json -- sh -c 'echo 1 >$KEEPFS_BACKUP_DIR/a' secret |
+keepfs backup store streams --replace --at h --json -- sh -c 'echo 1 >$KEEPFS_BACKUP_DIR/a' secret |
     jq -e '.bytes == 2 and .snapshot != null' >/dev/null
 never grep -r secret $nodes/streams/{status,snapshots/latest/}
 fails_with 'add `-- COMMAND`' keepfs backup store db --at h </dev/null
@@ -37,21 +37,21 @@ END
 exits_with 127 keepfs backup store streams --at h -- /no/such/script 2>/dev/null
 soon has_health failed streams
 
-# One line with two settings is two jobs.
-for name in crm shop; do db=$name store settings 'echo 1 >$db' 2>/dev/full; done
+# One line with two settings is two jobs, which share the directory with `--add`.
+for name in crm shop; do db=$name flag=--add store settings 'echo 1 >$db' 2>/dev/full; done
 equal "$(restored settings)" 'crm:1 shop:1'
 
 # A `commit` of the script stores the files so far.
 commit='echo >../commit'
-store commits "echo 1 >a; $commit; [ ! -e a ] && echo 2 >b" 2>/dev/null
+store commits "echo 1 >a; $commit; [ -e a ] && echo 2 >b" 2>/dev/null
 store commits "echo 3 >c; $commit" 2>/dev/null
-equal "$(states commits) $(restored commits)" 'complete complete complete a:1 b:2 c:3'
+equal "$(states commits) $(restored commits)" 'complete complete complete complete a:1 b:2 c:3'
 exits_with 2 store commits "echo 4 >d; $commit; exit 2" 2>/dev/null
 soon has_health failed commits
 
 store anew 'echo 1 >a; cd ..; rm -r backup; mkdir backup; echo 2 >backup/b; sleep 3; echo 3 >backup/c' 2>/dev/null
 equal "$(states anew) $(restored anew)" 'complete b:2 c:3'
-fails_with 'directory is gone' store anew 'cd ..; rmdir backup'
+fails_with 'directory is gone' store anew 'cd ..; rm -r backup'
 
 # Whoever may write the directory needs no other permission, and nobody else can fail its node.
 as_user() { as 1001 keepfs backup store users --at h -- sh -c 'echo 1 >$KEEPFS_BACKUP_DIR/a'; }
@@ -69,14 +69,6 @@ touch go
 wait $job
 on=o store db 'echo 4 >d' 2>/dev/null
 echo 5 >h/backup/node/db/backup/e
-store db '[ ! -e e ] && echo 6 >f' 2>/dev/null
+store db '[ -e e ] && echo 6 >f' 2>/dev/null
 equal "$(states db)" 'complete complete complete complete complete'
-queued backup/node/db 0
-
-# The doctor names only a node with several snapshots of no `store`.
-advice() { (keepfs doctor --at h --json || :) | jq -r '.findings[] | select(.about == "backup script").do'; }
-equal "$(advice)" ''
-echo 7 >h/backup/node/db/backup/g
-echo >h/backup/node/db/commit
-soon prints 'keepfs backup store db -- SCRIPT' advice
-equal "$(advice | wc -l)" 1
+queued /backup/node/db 0
