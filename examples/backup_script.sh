@@ -1,6 +1,7 @@
 #!/bin/sh
 # Runs a backup script so that its files become one snapshot, and prints the line for a crontab. The
-# script writes into MOUNT/backup/node/NAME/backup, which it finds in $KEEPFS_BACKUP_DIR.
+# script writes into MOUNT/backup/node/NAME/backup, which it finds in $KEEPFS_BACKUP_DIR. Each run
+# replaces the files of the last. Give `store` the flag --add if the script rotates them itself.
 #
 #   examples/backup_script.sh /mnt/k/a app /usr/local/bin/nightly-backup
 set -eu
