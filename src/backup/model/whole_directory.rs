@@ -117,7 +117,9 @@ pub(crate) fn open_failures(
         open.push(OpenFailure { snapshot, at, reason, command, names });
     }
 
-    open.retain(|it| now - it.at < FAILURE_LASTS.as_secs());
+    // A failed run may have emptied the directory, and a clean-up must not make its rest good.
+    let is_only_tidied = |it: &OpenFailure| it.command.is_some() && !work.counts_as_backup();
+    open.retain(|it| now - it.at < FAILURE_LASTS.as_secs() || is_only_tidied(it));
     open.split_off(open.len().saturating_sub(OPEN_FAILURES_MAX))
 }
 
@@ -185,6 +187,9 @@ mod tests {
             ("they come with another failure", "2 !a; 3 !a !b; 4 b", true, true),
             ("eleven hours pass", "2 !db; 13 www", true, true),
             ("twelve hours pass", "2 !db; 14 www", false, false),
+            ("they pass, and a clean-up follows", "2 !db; 14", false, false),
+            ("the same after a run", "2 run:x !db; 14", true, true),
+            ("they pass after a run, and a file follows", "2 run:x !db; 14 www", false, false),
             ("its line succeeds", "2 run:x !a; 3 run:x success b", false, false),
             ("another line succeeds", "2 run:x !a; 3 run:y success b", true, false),
             ("another script commits its file", "2 !a; 3 success b", true, false),
