@@ -40,6 +40,20 @@ fn the_last_good_dump_outlasts_failed_nights() {
     }
 }
 
+/// B61, B62
+#[test]
+fn a_prune_takes_no_good_file_along_with_failed_work() {
+    if can_move_the_clock() {
+        run("observer", "directory_last_good");
+    }
+}
+
+/// B27, B62, B63
+#[test]
+fn no_writer_harms_the_files_of_another() {
+    run("observer", "directory_writers");
+}
+
 /// B19, B61
 #[test]
 fn keep_prefers_the_end_of_a_run() {
