@@ -14,6 +14,9 @@ pub(crate) const LACKS_FLAG: &str = "`keepfs backup store` has not emptied `back
     something else has written there: give its line `--add` to keep such files, or `--replace` to \
     remove them";
 
+/// The file among the versions aside that has the [`Remark`]s as JSON.
+pub(crate) const REMARKS: &str = "remarks";
+
 /// Everything of a new snapshot but the data of its files.
 #[derive(Default)]
 pub struct DirectoryListing {
@@ -87,6 +90,8 @@ pub struct Work {
     pub command: Option<CommandHash>,
     /// Whether that line lacks a flag, and has found files that are not its own.
     pub lacks_flag: bool,
+    /// Whether that line has begun in an empty directory.
+    pub has_emptied: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]

@@ -8,6 +8,8 @@ use bincode::{Decode, Encode};
 
 /// Holds a [`DataMark`] in bincode's standard encoding.
 pub(crate) const DATA_XATTR: &[u8] = b"user.keepfs-data";
+/// On a `backup` directory, names the command line that has written all of its files.
+pub(crate) const LABEL_XATTR: &[u8] = b"user.keepfs-left-by";
 
 /// Names the contents of a file in the snapshots of its node, whatever the file is called there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]

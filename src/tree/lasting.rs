@@ -1,5 +1,6 @@
 //! The part of a tree that is worth saving: what users made, and what outlasts their sessions.
 
+use super::data_mark::LABEL_XATTR;
 use super::txn::Txn;
 use super::znodes::{Lifetime, ZnodeCounters};
 use super::{
@@ -57,7 +58,8 @@ impl Tree {
     }
 
     /// Returns whether keepfs maintains the inode: the backup catalog, the reports and hidden state
-    /// beside it, and ZooKeeper's list of servers.
+    /// beside it, and ZooKeeper's list of servers. The entries of a `backup` directory count too,
+    /// because they must agree with the node's newest snapshot.
     pub(crate) fn is_generated(&self, ino: Ino) -> bool {
         let Some((parent, name)) = self.place(ino) else { return false };
         let is_report = match parent {
@@ -67,9 +69,14 @@ impl Tree {
                 let is_stream = self.attributes(ino).is_some_and(|it| it.kind == Kind::Stream);
                 is_stream || name.starts_with(b".") || NODE_REPORTS.contains(&name)
             }
-            _ => false,
+            _ => self.is_backup_directory(parent),
         };
         is_report || self.is_kept(ino) || self.is_server_list(ino)
+    }
+
+    fn is_backup_directory(&self, directory: Ino) -> bool {
+        let node = self.parent(directory).filter(|it| self.parent(*it) == Some(Ino::BACKUP_NODE));
+        node.is_some_and(|node| self.lookup(node, b"backup") == Ok(directory))
     }
 
     /// Returns whether a file holds a backup node. Only a restore or an operator ends that.
@@ -109,7 +116,7 @@ impl Tree {
             settings.iter().filter_map(|(name, it)| Some((*name, it.as_ref()?.as_bytes())));
         let stored = inode.ext.iter().flat_map(|ext| &ext.xattrs);
         (stored.map(|(name, value)| (&**name, &**value)).chain(settings))
-            .filter(|(name, _)| *name != SQUASH_XATTR)
+            .filter(|(name, _)| ![SQUASH_XATTR, LABEL_XATTR].contains(name))
             // An imported `/zk` has this one before its cluster could set it.
             .filter(|(name, _)| *name != ATOMIC_XATTR || self.level >= WRITERS_LEVEL)
             .map(|(name, value)| Xattr { name: name.into(), value: value.into() })

@@ -54,10 +54,9 @@ pub struct Label {
 /// The directory, next to the stream in its snapshot, that holds the members of an expanded
 /// archive.
 pub const FILES: &str = "files";
-/// The directory next to [`FILES`] with [`DirectoryListing::aside`], and with the listing's remarks
-/// as JSON in [`REMARKS`].
+/// The directory next to [`FILES`] with [`DirectoryListing::aside`], and with the listing's
+/// remarks.
 pub const ASIDE: &str = "aside";
-pub const REMARKS: &str = "remarks";
 
 /// A `backup` directory to store.
 pub struct DirectorySource<'a> {

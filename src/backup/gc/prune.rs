@@ -158,14 +158,14 @@ impl Pruner {
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
         let note = Note { at: timestamp(now), by: self.peers.me().name };
-        let in_use = directories::in_use(&*self.catalog, node)?;
+        let latest = self.catalog.latest(node)?;
         for (name, is_unwanted) in plan.decisions() {
             let was_marked = std::cell::Cell::new(false);
             let manifest = self.catalog.amend(node, name, &|manifest| {
                 was_marked.set(manifest.going.is_some());
                 if is_unwanted && manifest.held.is_none() {
                     manifest.going.get_or_insert_with(|| note.clone());
-                } else if !manifest.is_forgotten() || in_use.iter().any(|it| it == name) {
+                } else if !manifest.is_forgotten() || latest.as_deref() == Some(name) {
                     manifest.going = None;
                 }
             });
@@ -195,8 +195,12 @@ impl Pruner {
         if !manifests.values().any(|manifest| is_retained(&manifest)) {
             return Ok(0);
         }
+
+        let in_use = directories::in_use(&*self.catalog, node)?;
         let mut forgotten = 0;
-        for (name, _) in manifests.iter().filter(|(_, manifest)| is_expired(manifest)) {
+        for (name, _) in
+            manifests.iter().filter(|(name, it)| is_expired(it) && !in_use.contains(name))
+        {
             forgotten += usize::from(self.catalog.forget(node, name, &is_expired)?);
         }
         Ok(forgotten)
@@ -216,7 +220,9 @@ impl Pruner {
     ) -> Result<(PrunePlan, Option<DeferredRepack>), Error> {
         let Pruner { catalog, engine, peers, repositories, .. } = self;
         let obsolete = repository.store.going().obsolete_indexes();
-        let retained = self.retained_snapshots(node, repository, |it| it.going.is_some())?;
+        let in_use = directories::in_use(&**catalog, node)?;
+        let is_going = |it: &Manifest| it.going.is_some() && !in_use.contains(&it.name());
+        let retained = self.retained_snapshots(node, repository, is_going)?;
         let me = peers.me();
         let placement =
             self.placer.placement(node, repository.id(), Some(&me), self.placer.places())?;

@@ -8,7 +8,7 @@ use crate::backup::catalog::{Catalog, directories};
 use crate::backup::engine::{ArchivedDirectory, DirectorySource, Label};
 use crate::backup::error::error_text;
 use crate::backup::metrics::Metrics;
-use crate::backup::model::manifest::Manifest;
+use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::stored_text::CLUSTER_KEY;
 use crate::backup::model::whole_directory::{NameSum, WholeDirectory, open_failures};
 use crate::backup::strategy::StorageOptions;
@@ -100,6 +100,7 @@ impl StreamIngest {
             let earlier = Earlier { previous: previous.as_ref(), last_good: last_good.as_ref() };
             let facts = WholeDirectory { aside, ..earlier.facts(catalog, listing, draft, now) };
             let flaw = listing.work.flaw_beside(&facts.failures);
+            let losses = Vec::from_iter(earlier.loss_by_recovery(listing));
 
             draft.writer.clone_from(&writer.name);
             draft.certificate = writer.certificate;
@@ -111,6 +112,7 @@ impl StreamIngest {
             let warnings = Vec::from_iter(input.has_cluster_key.then(|| CLUSTER_KEY.to_owned()));
             Findings {
                 flaw,
+                losses,
                 warnings,
                 shrinking: Shrinking::of(form, guards_size),
                 ..Findings::default()
@@ -129,6 +131,20 @@ struct Earlier<'a> {
 }
 
 impl Earlier<'_> {
+    /// A recovery brings the snapshots back, but leaves the directory empty.
+    fn loss_by_recovery(
+        &self,
+        DirectoryListing { entries, work, .. }: &DirectoryListing,
+    ) -> Option<Missed> {
+        let good = self.last_good.filter(|_| !work.has_emptied)?;
+        let advice = good.refill_advice()?;
+        let names = good.whole_directory.as_ref()?.names;
+
+        let why = format!("{advice}, and run `keepfs backup accept` when it has what it should");
+        (!names.is_within(entries) && !names.is_of(entries))
+            .then_some(Missed { path: "/".into(), why })
+    }
+
     fn facts(
         &self,
         catalog: &dyn Catalog,
@@ -148,6 +164,7 @@ impl Earlier<'_> {
             files: entries.iter().filter(|it| it.kind != Kind::Directory).count() as u64,
             command: work.command,
             lacks_flag: work.lacks_flag,
+            has_emptied: work.has_emptied,
             failures,
             last_written: last_good.map(|it| it.last_written().to_owned()),
             aside: None,

@@ -15,6 +15,18 @@ impl Manifest {
         self.whole_directory.as_ref()?.extends
     }
 
+    /// Returns how to bring the files of this snapshot back, if a recovery has left them out of the
+    /// directory. A run that empties the directory needs none of them.
+    pub(crate) fn refill_advice(&self) -> Option<String> {
+        self.whole_directory.as_ref().filter(|it| self.rebuilt && !it.has_emptied)?;
+        Some(format!(
+            "since the recovery, `backup` lacks the files of {}: copy them back with \
+             `rsync -aHX snapshots/{}/files/ backup/` in the node's directory",
+            self.name(),
+            self.directory_name()
+        ))
+    }
+
     /// Returns the time that counts for `alarm`.
     pub(crate) fn last_written(&self) -> &str {
         let earlier = self.whole_directory.as_ref().and_then(|it| it.last_written.as_ref());

@@ -24,6 +24,9 @@ pub(crate) struct WholeDirectory {
     /// See [`Work::lacks_flag`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_flag: bool,
+    /// See [`Work::has_emptied`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_emptied: bool,
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<OpenFailure>,
@@ -68,6 +71,11 @@ impl NameSum {
     /// Returns whether `entries` have all names of this sum. New files get higher inode numbers.
     pub fn is_within(self, entries: &[ListedEntry]) -> bool {
         NameSum::up_to(self.last_inode, entries) == self
+    }
+
+    /// Returns whether `entries` have exactly its names, whatever their inode numbers.
+    pub fn is_of(self, entries: &[ListedEntry]) -> bool {
+        NameSum::of(entries).sum == self.sum
     }
 
     fn up_to(last_inode: u64, entries: &[ListedEntry]) -> NameSum {

@@ -1,10 +1,10 @@
 //! Names the files of a `backup` directory that a failure has left different in a restore.
 
 use super::target::{Target, descend};
-use crate::backup::engine::{REMARKS, SnapshotReader};
+use crate::backup::engine::SnapshotReader;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
-use crate::backup_api::directory::{Remark, RemarkKind};
+use crate::backup_api::directory::{REMARKS, Remark, RemarkKind};
 use crate::error::Error;
 use std::path::Path;
 

@@ -6,12 +6,14 @@
 use super::tar_node::{add_attribute, go_mode};
 use super::writer::{BlobWriter, SnapshotWriter, WriteError};
 use crate::backup::engine::{
-    ASIDE, ArchivedDirectory, DirectorySource, FILES, Label, REMARKS, WriteObserver,
+    ASIDE, ArchivedDirectory, DirectorySource, FILES, Label, WriteObserver,
 };
 use crate::backup::file_id::FileId;
 use crate::backup::repository::Repository;
 use crate::backup::restic::{draft_snapshot, file_id, read_snapshot, rustic_id};
-use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, known_blobs, stored_data};
+use crate::backup_api::directory::{
+    Data, DirectoryListing, ListedEntry, REMARKS, known_blobs, stored_data,
+};
 use crate::error::Error;
 use crate::tree::{Kind, StoredData};
 use foldhash::{HashMap, HashSet};

@@ -5,10 +5,8 @@
 
 use super::{SpooledBackups, node_of};
 use crate::backup_api::delivered_files::CommandHash;
-use crate::tree::{Command, Ino, Tree, XattrMode};
+use crate::tree::{Command, Ino, LABEL_XATTR, Tree, XattrMode};
 use serde::{Deserialize, Serialize};
-
-pub(super) const LABEL: &[u8] = b"user.keepfs-left-by";
 
 /// The flag of `keepfs backup store`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,7 +36,7 @@ impl Start {
 
 /// Returns whether a directory holds nothing but what `command` has left.
 pub(super) fn holds_only_files_of(tree: &Tree, directory: Ino, command: CommandHash) -> bool {
-    let is_labeled = tree.xattr(directory, LABEL).is_ok_and(|it| it == label_of(command));
+    let is_labeled = tree.xattr(directory, LABEL_XATTR).is_ok_and(|it| it == label_of(command));
     let mut pending = vec![directory];
 
     // What was written without a mount has not removed the label.
@@ -61,13 +59,13 @@ impl SpooledBackups {
     pub(super) fn update_label(&self, directory: Ino) {
         let tree = self.core.cluster.tree();
         let node = node_of(&tree, directory);
-        let label = tree.xattr(directory, LABEL).ok();
+        let label = tree.xattr(directory, LABEL_XATTR).ok();
         drop(tree);
 
         let wanted = node.and_then(|it| self.command_that_has_emptied(it)).map(label_of);
         let Some(session) = self.core.cluster.session().filter(|_| wanted != label) else { return };
 
-        let (ino, name) = (directory, LABEL.into());
+        let (ino, name) = (directory, LABEL_XATTR.into());
         let command = match wanted {
             Some(it) => Command::SetXattr { ino, name, value: it.into(), how: XattrMode::Set },
             None => Command::RemoveXattr { ino, name },

@@ -68,7 +68,7 @@ impl Judge<'_, '_> {
             } else if was_stopped && !self.is_in_good_snapshot(position)? {
                 stopped.add(self.items, position);
                 self.set_failed(position, true)?;
-            } else if is_cut && self.changes.renamed.contains(&attributes.ino) {
+            } else if is_cut && self.is_moved(attributes.ino) {
                 // It may have taken the place of a good file only now.
                 self.set_failed(position, true)?;
             }
@@ -90,6 +90,10 @@ impl Judge<'_, '_> {
             self.add_failure(INTERRUPTED, stopped, 0);
         }
         Ok(())
+    }
+
+    fn is_moved(&self, ino: Ino) -> bool {
+        [ino].into_iter().chain(self.tree.above(ino)).any(|it| self.changes.renamed.contains(&it))
     }
 
     /// Returns the times that the writes themselves have given to files.
@@ -123,11 +127,7 @@ impl Judge<'_, '_> {
 
         // A user must not get another's file by putting a cut one at its path.
         let is_own = |it: &FileVersion| [0, it.uid].contains(&attributes.uid);
-        let is_good = |it: &FileVersion| {
-            !mark.has_failed || mark.stored.is_none_or(|cut| cut.data != it.data)
-        };
-        let last_good =
-            || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own).filter(is_good));
+        let last_good = || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own));
 
         mark.stand_in = match mark.stand_in {
             _ if !has_failed => None,

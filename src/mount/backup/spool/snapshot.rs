@@ -223,8 +223,13 @@ impl SpooledBackups {
         }
 
         let ending = verdict.ending;
-        let mut work =
-            Work { ending, command: run.command, lacks_flag: run.lacks_flag, ..Work::default() };
+        let mut work = Work {
+            ending,
+            command: run.command,
+            lacks_flag: run.lacks_flag,
+            has_emptied: run.has_emptied,
+            ..Work::default()
+        };
         let mut judge = Judge { tree, items, changes, verdict, stored: &stored, work: &mut work };
         judge.own_files()?;
         let own_failure = judge.work.failures.first().filter(|_| ending != Ending::Success);

@@ -86,6 +86,7 @@ pub(super) struct RunFacts {
     /// Whether an earlier snapshot of the run is suspect.
     pub follows_failure: bool,
     pub lacks_flag: bool,
+    pub has_emptied: bool,
     /// Whether the snapshot records the end of the run, so that a flaw needs one even without
     /// files.
     pub is_end: bool,
@@ -158,7 +159,16 @@ impl StoreRun {
         let command = (failure.is_some() || !follows_failure).then_some(self.command);
 
         let lacks_flag = self.start == Start::KeepAndWarn;
-        RunFacts { id: Some(self.id(node)), command, failure, follows_failure, lacks_flag, is_end }
+        let has_emptied = self.start == Start::Empty;
+        RunFacts {
+            id: Some(self.id(node)),
+            command,
+            failure,
+            follows_failure,
+            lacks_flag,
+            has_emptied,
+            is_end,
+        }
     }
 
     pub fn is_ending(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Finds and reads the files of a `backup` directory in the snapshots of its node. All of it blocks
 //! on the repository.
 
-use crate::backup_api::directory::{known_blobs, stored_data};
+use crate::backup_api::directory::{REMARKS, Remark, RemarkKind, known_blobs, stored_data};
 use crate::backup_api::snapshots::{
     self, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
@@ -10,7 +10,8 @@ use crate::mount::backup::node_name;
 use crate::tree::{Attributes, FileVersion, Ino, Kind, StoredData, Time, Tree};
 use foldhash::{HashMap, HashSet};
 use rustix::io::Errno;
-use std::io::{self, Read};
+use std::cell::OnceCell;
+use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
 /// The newest snapshot has all data, unless it was made during an upgrade, or is damaged.
@@ -21,6 +22,8 @@ pub(super) struct StoredFiles {
     store: Arc<dyn SnapshotStore>,
     /// Newest first. The last good one is among them.
     snapshots: Vec<(Snapshot, SnapshotSummary)>,
+    /// The paths that the last good one has as failed work has left them, once they are read.
+    cut: OnceCell<HashSet<String>>,
 }
 
 /// A file in a snapshot.
@@ -46,15 +49,37 @@ impl StoredFiles {
             snapshots.extend(newest_first.find(|(_, it)| it.is_complete));
         }
 
-        StoredFiles { store: Arc::clone(store), snapshots }
+        StoredFiles { store: Arc::clone(store), snapshots, cut: OnceCell::new() }
     }
 
-    /// Returns the version of `path` in the last good snapshot.
+    /// Returns the version of `path` in the last good snapshot, unless failed work has written it.
     pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
         let good = self.snapshots.iter().find(|(_, it)| it.is_complete);
-        let Some((snapshot, _)) = good else { return Ok(None) };
+        let Some((snapshot, summary)) = good else { return Ok(None) };
+        let Some(version) = self.version_at(snapshot, path)? else { return Ok(None) };
 
-        self.version_at(snapshot, path)
+        if self.cut.get().is_none() {
+            let cut = summary.aside.map(|aside| self.cut_files(snapshot, &aside)).transpose()?;
+            self.cut.get_or_init(|| cut.unwrap_or_default());
+        }
+        let is_cut = self.cut.get().is_some_and(|it| it.contains(&*String::from_utf8_lossy(path)));
+        Ok((!is_cut).then_some(version))
+    }
+
+    fn cut_files(&self, snapshot: &Snapshot, aside: &DirectoryId) -> io::Result<HashSet<String>> {
+        let listing = self.list(snapshot, Some(aside))?;
+        let file = listing.iter().find(|it| it.name == REMARKS.as_bytes());
+        let Some(file) = file else { return Ok(HashSet::default()) };
+
+        let source = self.store.open(snapshot, file)?;
+        let reader =
+            BufReader::with_capacity(1 << 20, SourceReader { source: &*source, offset: 0 });
+        let remarks: Vec<Remark> = serde_json::from_reader(reader)?;
+        Ok(remarks
+            .into_iter()
+            .filter(|it| it.kind == RemarkKind::Failed)
+            .map(|it| it.path)
+            .collect())
     }
 
     /// Returns the newest snapshot's version of `path` if it has the time, owner and mode of
