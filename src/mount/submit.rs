@@ -47,6 +47,8 @@ struct Submission {
     writer: Writer,
     checked: Option<SessionId>,
     command: Command,
+    /// Whether the local tree has caught up since the command was made.
+    is_current: bool,
 }
 
 /// The continuation of an operation. It runs once: when the result arrives or the wait is canceled.
@@ -278,7 +280,7 @@ impl MountCore {
         command: Command,
         on_result: impl FnOnce(&Arc<O>, Result<Reply, Failure>) + Send + 'static,
     ) {
-        let submission = Submission { caller, writer, checked, command };
+        let submission = Submission { caller, writer, checked, command, is_current: false };
         let quota_wait = QuotaWait::begin(&*self.cluster);
 
         if let Some(unlink) = self.deferred_unlinks.take(caller.pid) {
@@ -336,10 +338,26 @@ impl MountCore {
         self.pending.pool.run(move || _ = pending.complete(Ok(quota_wait.wait(&*cluster))));
     }
 
+    fn submit_when_current<O: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        owner: &Arc<O>,
+        submission: Submission,
+        on_result: OnAnswer<O>,
+    ) {
+        let core = Arc::clone(self);
+        self.read_barrier(owner, submission.caller, move |owner, answer| match answer {
+            Ok(_) => {
+                let (pool, owner) = (core.pending.pool.clone(), Arc::clone(owner));
+                pool.run(move || core.submit_now(&owner, submission, on_result));
+            }
+            Err(failure) => on_result(owner, Err(failure)),
+        });
+    }
+
     fn submit_now<O: Send + Sync + 'static>(
         self: &Arc<Self>,
         owner: &Arc<O>,
-        Submission { caller, writer, checked, command }: Submission,
+        Submission { caller, writer, checked, command, is_current }: Submission,
         on_result: OnAnswer<O>,
     ) {
         let command = match self.squashed(caller, command) {
@@ -349,6 +367,14 @@ impl MountCore {
         let hooks = self.hooks();
         let spooled = match hooks.begin_spool_operation(caller, &command) {
             Ok(spooled) => spooled,
+            // The other mount may have finished, because an unlock waits for no host.
+            Err(Refusal::WouldBlock) if !is_current => {
+                let again = Submission { caller, writer, checked, command, is_current: true };
+                return self.submit_when_current(owner, again, on_result);
+            }
+            Err(Refusal::WouldBlock) => {
+                return on_result(owner, Err(Failure::Refused(Refusal::Busy)));
+            }
             Err(refusal) => return on_result(owner, Err(Failure::Refused(refusal))),
         };
         let ephemeral = hooks.pending_ephemeral(&command);

@@ -8,15 +8,13 @@ use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
 use crate::error::Error;
 use crate::mount::{
-    Obstacle, OtherRun, RunSnapshot, Start, StoreFlag, attach_to_run, begin_run, end_run,
-    own_name_of_run, plan_run,
+    Obstacle, OtherRun, RunSnapshot, Start, StoreFlag, attach_to_run, begin_run, end_run, plan_run,
 };
 use crate::util::escape;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -86,8 +84,8 @@ impl<'a> ScriptRun<'a> {
     /// Empties the directory if the run is to replace its files.
     fn prepare(&self, flag: Option<StoreFlag>) -> Result<(), Error> {
         match plan_run(&self.control, flag) {
-            Ok(Start::Empty) => self.empty(flag),
-            Ok(Start::Keep) => Ok(()),
+            Ok(Start::Empty) if flag == Some(StoreFlag::Replace) => self.empty(),
+            Ok(Start::Empty | Start::Keep) => Ok(()),
             Ok(Start::KeepAndWarn) => {
                 let _ = writeln!(io::stderr(), "keepfs: warning: {LACKS_FLAG}");
                 Ok(())
@@ -98,18 +96,19 @@ impl<'a> ScriptRun<'a> {
             {
                 Ok(())
             }
-            Err(error) => Err(Error::Other(format!(
-                "cannot begin the run: {error}; if keepfs was upgraded, restart its daemon"
-            ))),
+            Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => Err(Error::Other(
+                "the daemon is too old for --add: restart it after the upgrade".into(),
+            )),
+            Err(error) => Err(Error::file("empty", self.directory)(error)),
         }
     }
 
-    /// Removes all that is in the directory, with the caller's permissions.
-    fn empty(&self, flag: Option<StoreFlag>) -> Result<(), Error> {
+    /// Removes the files of others, with the caller's permissions.
+    fn empty(&self) -> Result<(), Error> {
         let failed = || Error::file("empty", self.directory);
 
         // Whoever may write the node could put a link to any other directory in its place.
-        let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
+        let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
         let open = File::options().read(true).custom_flags(flags).open(self.directory);
         let open = open.map_err(failed())?;
         let identity =
@@ -123,16 +122,8 @@ impl<'a> ScriptRun<'a> {
             remove(&directory.join(name)).map_err(Error::file("remove", self.directory.join(name)))
         };
 
-        // The mount names the line's own files, so that needs no permission to list the directory.
-        while let Some(name) = own_name_of_run(&self.control).map_err(failed())? {
-            remove(OsStr::from_bytes(&name))?;
-        }
-        if flag == Some(StoreFlag::Replace) {
-            let entries =
-                fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-            entries.map_err(failed())?.iter().try_for_each(|entry| remove(&entry.file_name()))?;
-        }
-        Ok(())
+        let entries = fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        entries.map_err(failed())?.iter().try_for_each(|entry| remove(&entry.file_name()))
     }
 
     /// Runs the command, and waits for the snapshot.

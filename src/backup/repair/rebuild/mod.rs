@@ -372,7 +372,7 @@ impl Rebuilder {
             return step(found, name, Action::Added, why);
         }
         let latest = catalog.latest(node).ok().flatten();
-        let is_latest = manifest.is_stream()
+        let is_latest = manifest.has_stream()
             && !manifest.is_outsider()
             && latest
                 .is_none_or(|current| manifest.is_whole() && time_of(&current) <= time_of(name));

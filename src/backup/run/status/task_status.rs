@@ -238,6 +238,7 @@ fn from_manifests(task: &Task, snapshots: impl Iterator<Item = (String, Manifest
     let mut record = TaskRecord::default();
     for (name, manifest) in snapshots.filter(|(_, manifest)| manifest.is_made_by(task)) {
         match complaint(&manifest) {
+            Some(_) if manifest.whole_directory.is_some() && manifest.is_forgotten() => {}
             Some(why) => {
                 record.failed.get_or_insert(format!("{name} is {why}"));
                 record.ended.get_or_insert(manifest.finished);

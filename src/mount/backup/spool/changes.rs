@@ -44,8 +44,8 @@ impl SpooledBackups {
     ///
     /// # Errors
     /// `CrossDevice` for a link or rename across the `backup` directory's boundary, so that `mv`
-    /// copies. `Busy` while another mount is writing there, or too many backups are unfinished.
-    /// `NoSpace` for one name too many.
+    /// copies. `WouldBlock` if the local tree shows that another mount is writing there. `Busy` if
+    /// too many backups are unfinished, and `NoSpace` for one name too many.
     pub(crate) fn begin_operation(
         self: &Arc<Self>,
         caller: Caller,
@@ -68,11 +68,14 @@ impl SpooledBackups {
         check(&tree, command, directory)?;
         let Some(directory) = directory else { return Ok(None) };
 
-        // The tree will refuse it, so it must keep no other host out.
-        if !self.may_change(&tree, target) {
+        // No snapshot has the directory's own attributes. What the tree will refuse must keep no
+        // other host out.
+        let effect = Effect::of(&tree, command, directory);
+        if effect.changed.is_some_and(|(ino, _)| ino == directory)
+            || !self.may_change(&tree, target)
+        {
             return Ok(None);
         }
-        let effect = Effect::of(&tree, command, directory);
         let is_claimed = self.claimant(&tree, directory, Claim::Writer) == Claimant::Other;
         drop(tree);
 
@@ -80,7 +83,7 @@ impl SpooledBackups {
             return Ok(self.join(directory).ok().map(|guard| SpoolOperation { guard, effect }));
         }
         if is_claimed {
-            return Err(Refusal::Busy);
+            return Err(Refusal::WouldBlock);
         }
 
         let guard = self.join(directory)?;

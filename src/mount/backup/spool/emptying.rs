@@ -3,9 +3,14 @@
 //! While the directory holds only what one command line has written, it has a *label* with the hash
 //! of that line. The label is corrected before each addition, so it also holds after a crash.
 
-use super::{SpooledBackups, node_of};
+use super::state::SpooledBackup;
+use super::{SpooledBackups, count_names, node_of};
 use crate::backup_api::delivered_files::CommandHash;
+use crate::cluster::Failure;
+use crate::limits::WORK_IN_ONE_ENTRY_MAX;
+use crate::mount::MountCore;
 use crate::tree::{Command, Ino, LABEL_XATTR, Tree, XattrMode};
+use crate::util::oneshot;
 use serde::{Deserialize, Serialize};
 
 /// The flag of `keepfs backup store`.
@@ -55,6 +60,67 @@ fn label_of(command: CommandHash) -> Vec<u8> {
 }
 
 impl SpooledBackups {
+    /// Empties a directory if it holds only what `command` has left. That needs no permission for
+    /// each file, because the line may have run as another user. Blocks on the cluster.
+    pub(super) fn remove_files_of(
+        &self,
+        backup: &SpooledBackup,
+        command: CommandHash,
+    ) -> Result<(), Failure> {
+        let tree = self.core.cluster.frozen();
+        if !holds_only_files_of(&tree, backup.directory, command) {
+            return Ok(());
+        }
+
+        let mut pending = vec![backup.directory];
+        let mut commands = Vec::new();
+        while let Some(parent) = pending.pop() {
+            for (name, ino) in tree.entries(parent) {
+                let is_directory = tree.attributes(ino).is_some_and(|it| it.is_directory());
+                pending.extend(is_directory.then_some(ino));
+                commands.push(match is_directory {
+                    true => Command::RemoveDirectory { parent, name: name.into() },
+                    false => Command::Unlink { parent, name: name.into() },
+                });
+            }
+        }
+        drop(tree);
+
+        let removed = self.submit_all_unrequested(commands.into_iter().rev());
+        self.clean_cache(false);
+
+        let names = count_names(&self.core.cluster.tree(), backup.directory);
+        backup.state.lock().names = names;
+        removed
+    }
+
+    /// Makes changes of which the kernel knows nothing, and waits until it shows them.
+    fn submit_all_unrequested(
+        &self,
+        mut commands: impl Iterator<Item = Command>,
+    ) -> Result<(), Failure> {
+        let MountCore { cluster, invalidation, .. } = &*self.core;
+        let session = cluster.wait_for_session()?;
+        let submit = |command| oneshot::call(|done| cluster.submit(session, command, done));
+        let mut failure = None;
+
+        invalidation.indeterminate.begin_unrequested();
+        while failure.is_none()
+            && let answers =
+                Vec::from_iter(commands.by_ref().take(WORK_IN_ONE_ENTRY_MAX).map(submit))
+            && !answers.is_empty()
+        {
+            let answers = answers.iter().map(|it| it.recv().unwrap_or(Err(Failure::Stopping)));
+            failure = answers.fold(None, |first, answer| first.or(answer.err()));
+        }
+
+        let zxid = cluster.tree().zxid();
+        let _ =
+            oneshot::call(|done| invalidation.watermark.after(zxid, Box::new(|| done(())))).recv();
+        invalidation.indeterminate.end_unrequested();
+        failure.map_or(Ok(()), Err)
+    }
+
     /// Corrects the label ahead of the session's next command, which adds or writes. Never blocks.
     pub(super) fn update_label(&self, directory: Ino) {
         let tree = self.core.cluster.tree();

@@ -120,13 +120,14 @@ impl Judge<'_, '_> {
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
         let path = path_of(self.items, position);
-        let Item { attributes, file: Some(file), .. } = &mut self.items[position] else {
+        let Item { depth, attributes, file: Some(file), .. } = &mut self.items[position] else {
             return Ok(());
         };
         let mark = &mut file.mark;
 
-        // A user must not get another's file by putting a cut one at its path.
-        let is_own = |it: &FileVersion| [0, it.uid].contains(&attributes.uid);
+        // A user must not get another's file by putting a cut one at its path, in a directory
+        // of the same name as the one that has protected it.
+        let is_own = |it: &FileVersion| *depth == 0 || [0, it.uid].contains(&attributes.uid);
         let last_good = || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own));
 
         mark.stand_in = match mark.stand_in {

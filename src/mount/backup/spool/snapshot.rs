@@ -67,7 +67,9 @@ impl SpooledBackups {
         let directory = backup.directory;
         let has_other_writer =
             |tree: &Tree| self.claimant(tree, directory, Claim::Writer) == Claimant::Other;
-        if has_other_writer(&self.core.cluster.tree()) {
+        // The local tree may be behind, which must not fail a `commit`.
+        let is_awaited = !backup.state.lock().commits.is_empty();
+        if !is_awaited && has_other_writer(&self.core.cluster.tree()) {
             return Ok(Attempt::OtherWriter);
         }
 

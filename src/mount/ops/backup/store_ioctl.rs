@@ -29,7 +29,6 @@ const BEGIN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe0);
 const ATTACH: Opcode = opcode::none(b'k', 0xe1);
 const END: Opcode = opcode::read_write::<Buffer>(b'k', 0xe2);
 const PLAN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe3);
-const OWN_NAME: Opcode = opcode::read_write::<Buffer>(b'k', 0xe4);
 /// A reply has this many characters of a flaw. JSON needs up to six bytes for one.
 const FLAW_CHARS_MAX: usize = 1000;
 
@@ -59,14 +58,10 @@ pub(crate) fn begin_run(
     call::<BEGIN, _>(control, &Begin { directory, command })
 }
 
-/// Tells the mount the flag of the run that has begun, and returns how that is to start.
+/// Tells the mount the flag of the run that has begun, and returns how that is to start. The
+/// mount has then removed the files of the same command line, if that is wanted.
 pub(crate) fn plan_run(control: &File, flag: Option<StoreFlag>) -> io::Result<Start> {
     call::<PLAN, _>(control, &flag)
-}
-
-/// Returns one of the names that the last run of the same command line has left.
-pub(crate) fn own_name_of_run(control: &File) -> io::Result<Option<Vec<u8>>> {
-    call::<OWN_NAME, _>(control, &())
 }
 
 /// Declares the calling process to be the run's command. It is safe between `fork` and `exec`.
@@ -134,10 +129,9 @@ impl Mount {
                 });
             }
             PLAN => {
-                let start = decode(data).and_then(|flag| spool.plan_run(fh, flag));
-                answer(reply, start.ok_or(Errno::ESRCH));
+                let Some(flag) = decode(data) else { return reply.error(Errno::EINVAL) };
+                self.core.pending.pool.run(move || answer(reply, spool.plan_run(fh, flag)));
             }
-            OWN_NAME => answer(reply, Ok(spool.own_name_of_run(fh))),
             ATTACH => self.core.pending.pool.run(move || {
                 spool.attach_to_run(caller, fh);
                 reply.ioctl(0, &[]);
