@@ -58,9 +58,14 @@ impl Tree {
     }
 
     /// Returns whether keepfs maintains the inode: the backup catalog, the reports and hidden state
-    /// beside it, and ZooKeeper's list of servers. The entries of a `backup` directory count too,
-    /// because they must agree with the node's newest snapshot.
+    /// beside it, and ZooKeeper's list of servers. All in a `backup` directory counts too, because
+    /// it must agree with the node's newest snapshot.
     pub(crate) fn is_generated(&self, ino: Ino) -> bool {
+        self.is_generated_entry(ino) || self.above(ino).any(|it| self.is_backup_directory(it))
+    }
+
+    /// Like [`Tree::is_generated`], for an entry of a directory that is not generated itself.
+    fn is_generated_entry(&self, ino: Ino) -> bool {
         let Some((parent, name)) = self.place(ino) else { return false };
         let is_report = match parent {
             Ino::BACKUP => name.starts_with(b".") || CLUSTER_REPORTS.contains(&name),
@@ -94,7 +99,7 @@ impl Tree {
     pub(crate) fn saved_entries(&self, directory: Ino) -> Vec<(&[u8], Attributes)> {
         let listed = self.inodes.get(directory).and_then(|inode| inode.directory());
         let mut entries: Vec<_> = (listed.into_iter().flat_map(|it| it.entries.after(0)))
-            .filter(|(_, entry)| !self.is_generated(entry.ino))
+            .filter(|(_, entry)| !self.is_generated_entry(entry.ino))
             .filter_map(|(_, entry)| Some((entry.name.as_bytes(), self.attributes(entry.ino)?)))
             .collect();
         entries.sort_unstable_by_key(|(name, _)| *name);

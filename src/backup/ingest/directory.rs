@@ -12,7 +12,7 @@ use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::stored_text::CLUSTER_KEY;
 use crate::backup::model::whole_directory::{NameSum, WholeDirectory, open_failures};
 use crate::backup::strategy::StorageOptions;
-use crate::backup_api::directory::DirectoryListing;
+use crate::backup_api::directory::{DirectoryListing, Work};
 use crate::backup_api::streams::{DirectoryOutcome, StoredStream};
 use crate::error::Error;
 use crate::tree::Kind;
@@ -100,7 +100,7 @@ impl StreamIngest {
             let earlier = Earlier { previous: previous.as_ref(), last_good: last_good.as_ref() };
             let facts = WholeDirectory { aside, ..earlier.facts(catalog, listing, draft, now) };
             let flaw = listing.work.flaw_beside(&facts.failures);
-            let losses = Vec::from_iter(earlier.loss_by_recovery(listing));
+            let losses = Vec::from_iter(earlier.loss_by_recovery(&listing.work));
 
             draft.writer.clone_from(&writer.name);
             draft.certificate = writer.certificate;
@@ -131,18 +131,12 @@ struct Earlier<'a> {
 }
 
 impl Earlier<'_> {
-    /// A recovery brings the snapshots back, but leaves the directory empty.
-    fn loss_by_recovery(
-        &self,
-        DirectoryListing { entries, work, .. }: &DirectoryListing,
-    ) -> Option<Missed> {
-        let good = self.last_good.filter(|_| !work.has_emptied)?;
-        let advice = good.refill_advice()?;
-        let names = good.whole_directory.as_ref()?.names;
-
-        let why = format!("{advice}, and run `keepfs backup accept` when it has what it should");
-        (!names.is_within(entries) && !names.is_of(entries))
-            .then_some(Missed { path: "/".into(), why })
+    /// A recovery can bring back snapshots that are newer than the directory. Nothing is lost if
+    /// each run begins by emptying that.
+    fn loss_by_recovery(&self, work: &Work) -> Option<Missed> {
+        let good = self.last_good.filter(|good| !(work.has_emptied && good.has_emptied()))?;
+        let why = good.refill_advice()?;
+        Some(Missed { path: "/".into(), why })
     }
 
     fn facts(

@@ -15,13 +15,19 @@ impl Manifest {
         self.whole_directory.as_ref()?.extends
     }
 
-    /// Returns how to bring the files of this snapshot back, if a recovery has left them out of the
-    /// directory. A run that empties the directory needs none of them.
+    /// Returns whether a run of `keepfs backup store` has made it from an empty directory.
+    pub(crate) fn has_emptied(&self) -> bool {
+        self.whole_directory.as_ref().is_some_and(|it| it.has_emptied)
+    }
+
+    /// Returns how to bring the directory up to this snapshot, if the tree has not recorded it, and
+    /// so may have an earlier state of the directory.
     pub(crate) fn refill_advice(&self) -> Option<String> {
-        self.whole_directory.as_ref().filter(|it| self.rebuilt && !it.has_emptied)?;
+        self.whole_directory.as_ref().filter(|_| self.rebuilt)?;
         Some(format!(
-            "since the recovery, `backup` lacks the files of {}: copy them back with \
-             `rsync -aHX snapshots/{}/files/ backup/` in the node's directory",
+            "since the recovery, `backup` may be older than {}: in the node's directory, run \
+             `rsync -aHX --delete snapshots/{}/files/ backup/`, write to `commit`, and then run \
+             `keepfs backup accept`",
             self.name(),
             self.directory_name()
         ))

@@ -73,11 +73,6 @@ impl NameSum {
         NameSum::up_to(self.last_inode, entries) == self
     }
 
-    /// Returns whether `entries` have exactly its names, whatever their inode numbers.
-    pub fn is_of(self, entries: &[ListedEntry]) -> bool {
-        NameSum::of(entries).sum == self.sum
-    }
-
     fn up_to(last_inode: u64, entries: &[ListedEntry]) -> NameSum {
         let mut ancestors = Vec::new();
         let mut sum = 0u64;

@@ -149,14 +149,6 @@ impl TaskStatuses<'_> {
         all.take(count).find(|(_, it)| it.series() == STREAM).is_some_and(|(_, it)| it.directory)
     }
 
-    fn is_directory_empty(&self) -> bool {
-        let tree = self.backup_dir.0.tree();
-        let backup = tree.lookup(self.node.directory, b"backup").ok();
-        backup
-            .and_then(|it| tree.attributes(it))
-            .is_some_and(|it| it.is_directory() && it.size == 0)
-    }
-
     fn has_backup_entry(&self) -> bool {
         self.backup_dir.0.tree().lookup(self.node.directory, b"backup").is_ok()
     }
@@ -169,7 +161,7 @@ impl TaskStatuses<'_> {
         if !self.has_backup_entry() {
             record.failed = Some("its `backup` directory is missing: make it again".into());
         }
-        if record.failed.is_none() && self.is_directory_empty() {
+        if record.failed.is_none() && !newest.has_emptied() {
             record.failed = newest.refill_advice();
         }
         if record.failed.is_none()

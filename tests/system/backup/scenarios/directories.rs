@@ -40,6 +40,14 @@ fn the_last_good_dump_outlasts_failed_nights() {
     }
 }
 
+/// B27, B63, S1
+#[test]
+fn a_directory_stays_in_step_with_its_snapshots() {
+    if has_programs(&["rsync"]) {
+        run("observer", "directory_recovery");
+    }
+}
+
 /// B61, B62
 #[test]
 fn a_prune_takes_no_good_file_along_with_failed_work() {

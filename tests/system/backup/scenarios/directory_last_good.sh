@@ -1,8 +1,9 @@
 # No prune takes good files that share a snapshot, a name or a run with failed work.
 . "$here/../backup/scenarios/nights.sh"
-directories 'daily 2' forgotten renamed emptied
+directories 'daily 2' forgotten renamed moved emptied
 # Each takes the command of its first dump.
 rename() { cron renamed "$1 >db.tmp; pause; mv db.tmp db"; }
+move() { cron moved "mkdir new; $1 >new/db; pause; rm -rf cur; mv new cur"; }
 replace() {
     first_dump=$1 backup store emptied -- \
         bash -ec 'cd $KEEPFS_BACKUP_DIR; $first_dump >crm; dump 40 >shop' 2>/dev/null
@@ -11,6 +12,7 @@ replace() {
 set_clock 1 2
 cron forgotten 'dump 40 >old'
 rename 'dump 40'
+move 'dump 40'
 replace 'dump 40'
 
 set_clock 2 2
@@ -20,18 +22,22 @@ backup forget forgotten@$(newest forgotten) >/dev/null
 for n in 2 3 4; do
     set_clock $n 3
     rename broken
+    move broken
     never replace broken
 
     # Twelve hours later, another change could make what is left the day's good snapshot.
     set_clock $n 17
     before=$(newest emptied)
     chmod 6$n$n $nodes/emptied/backup/crm
-    cron renamed 'dump 4 >other'
+    cron renamed 'dump 4 >other' moved 'dump 4 >other'
     soon not prints $before newest emptied
 done
-prune 4 forgotten renamed emptied
+prune 4 forgotten renamed moved emptied
+catch_up
+never prints 'health = failed' backup status forgotten --verbose
 RELEASE=shifted relaunch
 
 cmp {disk/forgotten,$nodes/forgotten/backup}/sound
 equal "$(restored renamed)" 'db=1 other=4'
+equal "$(restored moved)" 'cur/db=1 other=4'
 equal "$(restored emptied)" 'crm=1 shop=1'

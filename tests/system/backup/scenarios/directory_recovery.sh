@@ -1,0 +1,47 @@
+# Neither a saved tree nor a recovery lets a directory fall behind its snapshots unnoticed.
+. "$here/../backup/scenarios/stored_scripts.sh"
+directories kept replaced by_hand
+on=o
+
+: a run by root does not stop the runs of the user whose line it is
+chown 1001 $nodes/by_hand/backup
+line=(keepfs backup store by_hand --at o -- sh -ec 'cd $KEEPFS_BACKUP_DIR; mkdir d; id -u >d/uid')
+"${line[@]}" 2>/dev/null
+as 1001 "${line[@]}" 2>/dev/null
+equal "$(restored by_hand)" d/uid:1001
+
+: a restore of the tree leaves the files alone
+by_itself kept 'echo 1 | tee db >gone; echo >../commit'
+keepfs tree save before.tree --at o
+by_itself kept 'echo 2 | tee db >wal; rm gone; echo >../commit'
+keepfs tree restore before.tree o
+equal "$(cd $nodes/kept/backup; grep -H '' * | xargs)" 'db:2 wal:2'
+
+: after a recovery the node fails until its files are up to date
+soon test -s $nodes/.keepfs-tree/.saved
+by_itself kept 'echo 3 >db; echo >../commit'
+store replaced 'echo 1 >db' 2>/dev/null
+kill -INT "${pid[h]}"; wait "${pid[h]}"
+lose o
+mv o.data old
+keepfs recover --from old --key key o.data >report
+launch o
+soon is_ready o
+for name in kept replaced; do backup resume $name >/dev/null; done
+
+soon prints 'since the recovery' backup status kept --verbose
+has_health failed kept
+never by_itself kept 'echo >../commit' 2>/dev/null
+equal "$(restored kept)" 'db:3 wal:2'
+
+advice=$(backup status kept --verbose | grep -o 'rsync -aHX [^`]*' | tail -n 1) || :
+(cd $nodes/kept; $advice)
+never by_itself kept 'echo >../commit' 2>/dev/null
+backup accept kept
+by_itself kept 'echo 4 >next; echo >../commit'
+equal "$(restored kept)" 'db:3 next:4 wal:2'
+soon has_health ok kept
+
+: a run that starts in an empty directory needs none of that
+flag=--replace store replaced 'echo 2 >other' 2>/dev/null
+equal "$(restored replaced)" other:2
