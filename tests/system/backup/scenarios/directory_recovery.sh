@@ -27,7 +27,10 @@ mv o.data old
 keepfs recover --from old --key key o.data >report
 launch o
 soon is_ready o
-for name in kept replaced; do backup resume $name >/dev/null; done
+for name in kept replaced; do
+    soon prints held backup status $name --verbose
+    backup resume $name >/dev/null
+done
 
 soon prints 'since the recovery' backup status kept --verbose
 has_health failed kept
