@@ -8,7 +8,7 @@ use super::{SpooledBackups, count_names, node_of};
 use crate::backup_api::delivered_files::CommandHash;
 use crate::cluster::Failure;
 use crate::limits::WORK_IN_ONE_ENTRY_MAX;
-use crate::mount::MountCore;
+use crate::mount::{Caller, MountCore};
 use crate::tree::{Command, Ino, LABEL_XATTR, Tree, XattrMode};
 use crate::util::oneshot;
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,15 @@ fn label_of(command: CommandHash) -> Vec<u8> {
 }
 
 impl SpooledBackups {
+    /// Returns whether the sticky bit of a directory, if it has one, lets `caller` remove each entry.
+    pub(super) fn passes_sticky_bit(&self, tree: &Tree, caller: Caller, directory: Ino) -> bool {
+        let attributes = |ino| tree.attributes(ino).map(|it| self.core.view.effective(it));
+        let owns = |ino| caller.uid == 0 || attributes(ino).is_some_and(|it| it.uid == caller.uid);
+        let is_sticky = attributes(directory).is_some_and(|it| it.mode & libc::S_ISVTX != 0);
+
+        !is_sticky || owns(directory) || tree.entry_inodes(directory).all(owns)
+    }
+
     /// Empties a directory if it holds only what `command` has left. That needs no permission for
     /// each file, because the line may have run as another user. Blocks on the cluster.
     pub(super) fn remove_files_of(

@@ -1,6 +1,6 @@
 # Neither a saved tree nor a recovery lets a directory fall behind its snapshots unnoticed.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories kept replaced by_hand
+directories kept replaced by_hand sticky
 on=o
 
 : a run by root does not stop the runs of the user whose line it is
@@ -9,6 +9,17 @@ line=(keepfs backup store by_hand --at o -- sh -ec 'cd $KEEPFS_BACKUP_DIR; mkdir
 "${line[@]}" 2>/dev/null
 as 1001 "${line[@]}" 2>/dev/null
 equal "$(restored by_hand)" d/uid:1001
+
+: a sticky directory keeps the files of root from a user who runs the same line
+chmod 1777 $nodes/sticky/backup
+line=(keepfs backup store sticky --at o -- sh -ec 'cd $KEEPFS_BACKUP_DIR; echo 1 >$(id -u).$$')
+as 1001 "${line[@]}" 2>/dev/null
+as 1001 "${line[@]}" 2>/dev/null
+equal "$(ls $nodes/sticky/backup | cut -d. -f1 | xargs)" 1001
+"${line[@]}" 2>/dev/null
+as 1001 "${line[@]}" 2>/dev/null
+never as 1001 "${line[@]:0:4}" --replace "${line[@]:4}" 2>/dev/null
+test -s $nodes/sticky/backup/0.*
 
 : a restore of the tree leaves the files alone
 by_itself kept 'echo 1 | tee db >gone; echo >../commit'
