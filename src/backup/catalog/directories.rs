@@ -15,6 +15,13 @@ pub(crate) fn newest(
     Ok(all.find(|it| it.directory && !it.is_outsider() && is_wanted(it)))
 }
 
+/// Returns the newest snapshot that the tree had not recorded, unless a good one has followed. The
+/// directory comes from the tree, so it may lack what that snapshot has.
+pub(crate) fn ahead_of_tree(catalog: &dyn Catalog, node: &str) -> Result<Option<Manifest>, Error> {
+    let found = newest(catalog, node, |it| it.rebuilt || it.is_whole())?;
+    Ok(found.filter(|it| it.rebuilt && it.whole_directory.is_some()))
+}
+
 /// Returns the snapshots that the node's `backup` is read from. The files of a directory are also
 /// in its newest snapshot, even if that is suspect.
 pub(crate) fn in_use(catalog: &dyn Catalog, node: &str) -> Result<Vec<String>, Error> {

@@ -73,6 +73,7 @@ impl StreamIngest {
         let now = catalog.now()?;
         let previous = directories::newest(catalog, node, |_| true)?;
         let last_good = directories::newest(catalog, node, Manifest::is_whole)?;
+        let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
         let parents = Vec::from_iter(previous.iter().chain(&last_good).map(|it| it.snapshot));
 
         let started = Timestamp::now();
@@ -100,7 +101,7 @@ impl StreamIngest {
             let earlier = Earlier { previous: previous.as_ref(), last_good: last_good.as_ref() };
             let facts = WholeDirectory { aside, ..earlier.facts(catalog, listing, draft, now) };
             let flaw = listing.work.flaw_beside(&facts.failures);
-            let losses = Vec::from_iter(earlier.loss_by_recovery(&listing.work));
+            let losses = Vec::from_iter(loss_by_recovery(ahead_of_tree.as_ref(), &listing.work));
 
             draft.writer.clone_from(&writer.name);
             draft.certificate = writer.certificate;
@@ -124,6 +125,13 @@ impl StreamIngest {
     }
 }
 
+/// A recovery can bring back a snapshot that is newer than the directory. Nothing is lost if each
+/// run begins by emptying that.
+fn loss_by_recovery(ahead_of_tree: Option<&Manifest>, work: &Work) -> Option<Missed> {
+    let ahead = ahead_of_tree.filter(|it| !(work.has_emptied && it.has_emptied()))?;
+    Some(Missed { path: "/".into(), why: ahead.recovery_complaint() })
+}
+
 /// The directory's snapshots before a new one.
 struct Earlier<'a> {
     previous: Option<&'a Manifest>,
@@ -131,14 +139,6 @@ struct Earlier<'a> {
 }
 
 impl Earlier<'_> {
-    /// A recovery can bring back snapshots that are newer than the directory. Nothing is lost if
-    /// each run begins by emptying that.
-    fn loss_by_recovery(&self, work: &Work) -> Option<Missed> {
-        let good = self.last_good.filter(|good| !(work.has_emptied && good.has_emptied()))?;
-        let why = good.refill_advice()?;
-        Some(Missed { path: "/".into(), why })
-    }
-
     fn facts(
         &self,
         catalog: &dyn Catalog,

@@ -20,17 +20,14 @@ impl Manifest {
         self.whole_directory.as_ref().is_some_and(|it| it.has_emptied)
     }
 
-    /// Returns how to bring the directory up to this snapshot, if the tree has not recorded it, and
-    /// so may have an earlier state of the directory.
-    pub(crate) fn refill_advice(&self) -> Option<String> {
-        self.whole_directory.as_ref().filter(|_| self.rebuilt)?;
-        Some(format!(
-            "since the recovery, `backup` may be older than {}: in the node's directory, run \
-             `rsync -aHX --delete snapshots/{}/files/ backup/`, write to `commit`, and then run \
-             `keepfs backup accept`",
-            self.name(),
+    /// Returns why a node fails whose directory may be older than this snapshot. Only an operator
+    /// can know which files are wanted.
+    pub(crate) fn recovery_complaint(&self) -> String {
+        format!(
+            "since the recovery, `backup` may be older than `snapshots/{}/files`: copy back what \
+             it lacks, write to `commit`, and then run `keepfs backup accept`",
             self.directory_name()
-        ))
+        )
     }
 
     /// Returns the time that counts for `alarm`.

@@ -158,11 +158,12 @@ impl TaskStatuses<'_> {
         let (catalog, node) = (self.catalog, &self.node.name);
         let Some(newest) = directories::newest(catalog, node, |_| true)? else { return Ok(()) };
 
+        let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
+        if let Some(ahead) = ahead_of_tree.filter(|it| !it.has_emptied()) {
+            record.failed = Some(ahead.recovery_complaint());
+        }
         if !self.has_backup_entry() {
             record.failed = Some("its `backup` directory is missing: make it again".into());
-        }
-        if record.failed.is_none() && !newest.has_emptied() {
-            record.failed = newest.refill_advice();
         }
         if record.failed.is_none()
             && let Some(failure) = directories::open_failures(catalog, &newest).pop()

@@ -1,6 +1,6 @@
 # Neither a saved tree nor a recovery lets a directory fall behind its snapshots unnoticed.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories kept replaced by_hand sticky
+directories kept replaced by_hand sticky failing
 on=o
 
 : a run by root does not stop the runs of the user whose line it is
@@ -23,6 +23,7 @@ test -s $nodes/sticky/backup/0.*
 
 : a restore of the tree leaves the files alone
 by_itself kept 'echo 1 | tee db >gone; echo >../commit'
+by_itself failing 'echo 1 >wal1; echo >../commit'
 keepfs tree save before.tree --at o
 by_itself kept 'echo 2 | tee db >wal; rm gone; echo >../commit'
 keepfs tree restore before.tree o
@@ -32,13 +33,15 @@ equal "$(cd $nodes/kept/backup; grep -H '' * | xargs)" 'db:2 wal:2'
 soon test -s $nodes/.keepfs-tree/.saved
 by_itself kept 'echo 3 >db; echo >../commit'
 store replaced 'echo 1 >db' 2>/dev/null
+job='echo 1 >wal$SEGMENT; exit $CODE'
+SEGMENT=2 CODE=1 flag=--add never store failing "$job" 2>/dev/null
 kill -INT "${pid[h]}"; wait "${pid[h]}"
 lose o
 mv o.data old
 keepfs recover --from old --key key o.data >report
 launch o
 soon is_ready o
-for name in kept replaced; do
+for name in kept replaced failing; do
     soon prints held backup status $name --verbose
     backup resume $name >/dev/null
 done
@@ -48,13 +51,19 @@ has_health failed kept
 never by_itself kept 'echo >../commit' 2>/dev/null
 equal "$(restored kept)" 'db:3 wal:2'
 
-advice=$(backup status kept --verbose | grep -o 'rsync -aHX [^`]*' | tail -n 1) || :
-(cd $nodes/kept; $advice)
+named=$(backup status kept --verbose | grep -o 'snapshots/[^`]*' | tail -n 1) || :
+cp "$nodes/kept/$named"/* $nodes/kept/backup/
+rm -f $nodes/kept/backup/gone
 never by_itself kept 'echo >../commit' 2>/dev/null
 backup accept kept
 by_itself kept 'echo 4 >next; echo >../commit'
 equal "$(restored kept)" 'db:3 next:4 wal:2'
 soon has_health ok kept
+
+: a suspect snapshot can be ahead of the directory too
+soon prints 'since the recovery' backup status failing --verbose
+SEGMENT=3 CODE=0 flag=--add never store failing "$job" 2>/dev/null
+has_health failed failing
 
 : a run that starts in an empty directory needs none of that
 flag=--replace store replaced 'echo 2 >other' 2>/dev/null
