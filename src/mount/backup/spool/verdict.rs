@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn a_commit_answers_for_the_writers_of_its_own_script() {
         type Writers = &'static [(&'static [u32], bool)];
-        let table: [(&str, Writers, Option<u32>, Ending, &[u64]); 6] = [
+        type Case = (&'static str, Writers, Option<u32>, Ending, &'static [u64]);
+        let table: [Case; 6] = [
             ("nobody commits", &[(&[11, 1], false)], None, Pause, &[]),
             ("its writer succeeds", &[(&[11, 1], false)], Some(1), Success, &[11]),
             ("its writer fails", &[(&[11, 1], true)], Some(1), Request, &[]),
