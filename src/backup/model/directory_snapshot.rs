@@ -23,9 +23,13 @@ impl Manifest {
     /// Returns why a node fails whose directory may be older than this snapshot. Only an operator
     /// can know which files are wanted.
     pub(crate) fn recovery_complaint(&self) -> String {
+        let caution = match self.is_whole() {
+            true => "",
+            false => ", which is suspect and can have half-written files",
+        };
         format!(
-            "since the recovery, `backup` may be older than `snapshots/{}/files`: copy back what \
-             it lacks, write to `commit`, and then run `keepfs backup accept`",
+            "since the recovery, `backup` may be older than `snapshots/{}/files`{caution}: bring \
+             the directory up to date, write to `commit`, and then run `keepfs backup accept`",
             self.directory_name()
         )
     }

@@ -158,10 +158,6 @@ impl TaskStatuses<'_> {
         let (catalog, node) = (self.catalog, &self.node.name);
         let Some(newest) = directories::newest(catalog, node, |_| true)? else { return Ok(()) };
 
-        let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
-        if let Some(ahead) = ahead_of_tree.filter(|it| !it.has_emptied()) {
-            record.failed = Some(ahead.recovery_complaint());
-        }
         if !self.has_backup_entry() {
             record.failed = Some("its `backup` directory is missing: make it again".into());
         }
@@ -170,6 +166,16 @@ impl TaskStatuses<'_> {
         {
             record.failed = Some(format!("since {}, {}", failure.snapshot, failure.describe()));
             record.ended = Timestamp::from_second(failure.at).ok().map(timestamp);
+        }
+
+        let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
+        if let Some(ahead) = ahead_of_tree.filter(|it| !it.has_emptied()) {
+            let complaint = ahead.recovery_complaint();
+            record.failed = match record.failed.take() {
+                Some(other) if other.contains(&complaint) => Some(other),
+                Some(other) => Some(format!("{complaint}. Also, {other}")),
+                None => Some(complaint),
+            };
         }
 
         if let Some(good) = &mut record.good {

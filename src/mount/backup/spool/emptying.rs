@@ -60,13 +60,20 @@ fn label_of(command: CommandHash) -> Vec<u8> {
 }
 
 impl SpooledBackups {
-    /// Returns whether the sticky bit of a directory, if it has one, lets `caller` remove each entry.
-    pub(super) fn passes_sticky_bit(&self, tree: &Tree, caller: Caller, directory: Ino) -> bool {
+    /// Returns whether no sticky bit, on `top` or below it, keeps an entry from `caller`.
+    pub(super) fn passes_sticky_bits(&self, tree: &Tree, caller: Caller, top: Ino) -> bool {
         let attributes = |ino| tree.attributes(ino).map(|it| self.core.view.effective(it));
         let owns = |ino| caller.uid == 0 || attributes(ino).is_some_and(|it| it.uid == caller.uid);
-        let is_sticky = attributes(directory).is_some_and(|it| it.mode & libc::S_ISVTX != 0);
+        let is_sticky = |ino| attributes(ino).is_some_and(|it| it.mode & libc::S_ISVTX != 0);
 
-        !is_sticky || owns(directory) || tree.entry_inodes(directory).all(owns)
+        let mut pending = vec![top];
+        while let Some(next) = pending.pop() {
+            if is_sticky(next) && !owns(next) && !tree.entry_inodes(next).all(owns) {
+                return false;
+            }
+            pending.extend(tree.entry_inodes(next));
+        }
+        true
     }
 
     /// Empties a directory if it holds only what `command` has left. That needs no permission for

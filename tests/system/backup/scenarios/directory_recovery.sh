@@ -21,6 +21,13 @@ as 1001 "${line[@]}" 2>/dev/null
 never as 1001 "${line[@]:0:4}" --replace "${line[@]:4}" 2>/dev/null
 test -s $nodes/sticky/backup/0.*
 
+: so does one further down
+chmod 0777 $nodes/sticky/backup
+line=(keepfs backup store sticky --at o -- sh -ec 'cd $KEEPFS_BACKUP_DIR; mkdir -pm 1777 d; echo 1 >d/$(id -u)')
+"${line[@]:0:4}" --replace "${line[@]:4}" 2>/dev/null
+as 1001 "${line[@]}" 2>/dev/null
+equal "$(ls $nodes/sticky/backup/d | xargs)" '0 1001'
+
 : a restore of the tree leaves the files alone
 by_itself kept 'echo 1 | tee db >gone; echo >../commit'
 by_itself failing 'echo 1 >wal1; echo >../commit'
@@ -61,7 +68,7 @@ equal "$(restored kept)" 'db:3 next:4 wal:2'
 soon has_health ok kept
 
 : a suspect snapshot can be ahead of the directory too
-soon prints 'since the recovery' backup status failing --verbose
+soon prints 'which is suspect.*Also, ' backup status failing --verbose
 SEGMENT=3 CODE=0 flag=--add never store failing "$job" 2>/dev/null
 has_health failed failing
 
