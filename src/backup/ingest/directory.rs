@@ -128,8 +128,8 @@ impl StreamIngest {
 /// A recovery can bring back a snapshot that is newer than the directory. Nothing is lost if each
 /// run begins by emptying that.
 fn loss_by_recovery(ahead_of_tree: Option<&Manifest>, work: &Work) -> Option<Missed> {
-    let ahead = ahead_of_tree.filter(|it| !(work.has_emptied && it.has_emptied()))?;
-    Some(Missed { path: "/".into(), why: ahead.recovery_complaint() })
+    let is_behind = ahead_of_tree.is_some_and(|it| !(work.has_emptied && it.has_emptied()));
+    is_behind.then(|| Missed { path: "/".into(), why: directories::BEHIND_SNAPSHOTS.into() })
 }
 
 /// The directory's snapshots before a new one.

@@ -20,20 +20,6 @@ impl Manifest {
         self.whole_directory.as_ref().is_some_and(|it| it.has_emptied)
     }
 
-    /// Returns why a node fails whose directory may be older than this snapshot. Only an operator
-    /// can know which files are wanted.
-    pub(crate) fn recovery_complaint(&self) -> String {
-        let caution = match self.is_whole() {
-            true => "",
-            false => ", which is suspect and can have half-written files",
-        };
-        format!(
-            "since the recovery, `backup` may be older than `snapshots/{}/files`{caution}: bring \
-             the directory up to date, write to `commit`, and then run `keepfs backup accept`",
-            self.directory_name()
-        )
-    }
-
     /// Returns the time that counts for `alarm`.
     pub(crate) fn last_written(&self) -> &str {
         let earlier = self.whole_directory.as_ref().and_then(|it| it.last_written.as_ref());

@@ -169,12 +169,12 @@ impl TaskStatuses<'_> {
         }
 
         let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
-        if let Some(ahead) = ahead_of_tree.filter(|it| !it.has_emptied()) {
-            let complaint = ahead.recovery_complaint();
+        if ahead_of_tree.is_some_and(|it| !it.has_emptied()) {
+            let complaint = directories::BEHIND_SNAPSHOTS;
             record.failed = match record.failed.take() {
-                Some(other) if other.contains(&complaint) => Some(other),
+                Some(other) if other.contains(complaint) => Some(other),
                 Some(other) => Some(format!("{complaint}. Also, {other}")),
-                None => Some(complaint),
+                None => Some(complaint.into()),
             };
         }
 

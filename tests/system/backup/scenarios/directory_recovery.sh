@@ -58,8 +58,8 @@ has_health failed kept
 never by_itself kept 'echo >../commit' 2>/dev/null
 equal "$(restored kept)" 'db:3 wal:2'
 
-named=$(backup status kept --verbose | grep -o 'snapshots/[^`]*' | tail -n 1) || :
-cp "$nodes/kept/$named"/* $nodes/kept/backup/
+backup restore kept last_good >/dev/null
+cp last_good/* $nodes/kept/backup/
 rm -f $nodes/kept/backup/gone
 never by_itself kept 'echo >../commit' 2>/dev/null
 backup accept kept
@@ -68,7 +68,8 @@ equal "$(restored kept)" 'db:3 next:4 wal:2'
 soon has_health ok kept
 
 : a suspect snapshot can be ahead of the directory too
-soon prints 'which is suspect.*Also, ' backup status failing --verbose
+soon prints 'since the recovery' backup status failing --verbose
+prints 'Also, ' backup status failing --verbose
 SEGMENT=3 CODE=0 flag=--add never store failing "$job" 2>/dev/null
 has_health failed failing
 
