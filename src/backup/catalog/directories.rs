@@ -8,9 +8,9 @@ use crate::error::Error;
 /// Why a node with a snapshot [`ahead_of_tree`] fails. Only an operator can know which files are
 /// wanted.
 pub(crate) const BEHIND_SNAPSHOTS: &str = "since the recovery, `backup` may lack files of the last \
-    good snapshot and of all later ones in `keepfs backup list`, of which the suspect ones can \
-    have half-written files: bring the directory up to date, write to `commit`, and then run \
-    `keepfs backup accept`";
+    good snapshot and of all later ones in `keepfs backup list`, each of which can also have \
+    half-written files of failed work: bring the directory up to date without those, write to \
+    `commit`, and then run `keepfs backup accept`";
 
 /// Returns the newest snapshot of the node's `backup` directory for which `is_wanted` holds.
 pub(crate) fn newest(
