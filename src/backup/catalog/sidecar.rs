@@ -28,8 +28,22 @@ pub struct CatalogRecords {
     pub sealed: Vec<Vec<u8>>,
     /// The log entry that last modified each manifest, by snapshot name.
     pub versions: BTreeMap<String, u64>,
-    /// The snapshot name and JSON of each manifest that the sidecar does not have yet.
+    /// The snapshot name and JSON of each manifest that was asked for.
     pub manifests: Vec<(String, Vec<u8>)>,
+}
+
+impl CatalogRecords {
+    /// Returns the path in the repository and the content of each file, the keys before the
+    /// manifests that they open.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (String, &[u8])> {
+        let sealed = self.sealed.iter().map(|content| (sealed_file_name(content), content));
+        let manifests = self.manifests.iter().map(|(name, json)| {
+            let changed = self.versions.get(name).copied().unwrap_or_default();
+            (manifest_file_name(name, changed), json)
+        });
+
+        sealed.chain(manifests).map(|(name, content)| (format!("{DIRECTORY}/{name}"), &**content))
+    }
 }
 
 /// The content of one repository's sidecar. Replicas exchange it as JSON.
@@ -52,34 +66,27 @@ pub fn parse(file: &str) -> Option<(&str, u64)> {
     Some((name, changed.parse().ok()?))
 }
 
-/// Returns whether the sidecar has this version of a manifest.
-pub fn has(store: &Store, name: &str, changed: u64) -> bool {
-    store.root().join(DIRECTORY).join(manifest_file_name(name, changed)).exists()
-}
-
 fn sealed_file_name(content: &[u8]) -> String {
     format!("{SEALED_PREFIX}{}", FileId::of(content).short())
 }
 
-/// Writes new records, the keys before the manifests that they open.
+/// Writes the records that are missing or damaged.
 pub(crate) fn add(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
-    let directory = store.root().join(DIRECTORY);
-    make_directory(&directory)?;
+    make_directory(&store.root().join(DIRECTORY))?;
 
-    for content in &records.sealed {
-        let path = directory.join(sealed_file_name(content));
-        if !path.exists() {
-            store.write_sidecar_file(&path, content)?;
+    for (path, content) in records.files() {
+        let path = store.root().join(path);
+        match fs::read(&path) {
+            Ok(existing) if existing == content => continue,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            _ => log::error!("backup: {} is damaged, writing it again", path.display()),
         }
-    }
-    for (name, json) in &records.manifests {
-        let changed = records.versions.get(name).copied().unwrap_or_default();
-        store.write_sidecar_file(&directory.join(manifest_file_name(name, changed)), json)?;
+        store.aside().put(&path, None, &mut |file| file.write_all(content))?;
     }
     Ok(())
 }
 
-/// Updates the sidecar: writes new records and deletes superseded ones.
+/// Updates the sidecar: writes missing and damaged records, and deletes superseded ones.
 ///
 /// A manifest that the tree lacks is kept as long as its snapshot file exists.
 pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
@@ -152,12 +159,6 @@ fn list_directory(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(entries.iter().map(fs::DirEntry::path).collect())
 }
 
-impl Store {
-    fn write_sidecar_file(&self, path: &Path, content: &[u8]) -> Result<(), Error> {
-        self.aside().put(path, None, &mut |file| file.write_all(content)).map(drop)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,7 +183,6 @@ mod tests {
             names.iter().map(|name| manifest_file_name(name, changed)).collect::<Vec<_>>()
         };
         assert_eq!(write(b"old", 9, &names), Some((all(9), 1)));
-        assert!(has(&store, &names[0], 9) && !has(&store, &names[0], 10));
         assert_eq!(write(b"old", 10, &names), Some((all(10), 1)));
         // A new cluster's log starts over. The old key stays for the manifest that it lacks.
         store.write(FileKind::Snapshot, id, &[b"snapshot"]).unwrap();

@@ -11,6 +11,7 @@
 mod listed_manifests;
 mod locks;
 mod plan;
+mod records;
 mod sync;
 mod writer;
 
@@ -294,7 +295,7 @@ impl Mirror {
         }
 
         let Some(Synced { snapshot, verified, objects, unknown }) =
-            sync.run(node, &|| self.queued.lock().len() > WORKERS)?
+            sync.run(&|| self.queued.lock().len() > WORKERS)?
         else {
             return Ok(Duration::ZERO);
         };

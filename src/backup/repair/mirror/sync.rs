@@ -8,20 +8,22 @@
 //!    that an unreadable object does not delay them.
 //! 3. The plan says which objects are uploaded and deleted. Deletions come last, and in the
 //!    opposite order.
+//! 4. Only what is authentic is uploaded or compared: a local file that has the hash in its name,
+//!    or one of the catalog's [`Records`].
 //!
 //! `REPOSITORY/bucket` is JSON. For each object name it has the size, the ETag and the time at
 //! which the object was read back or found archived. For an archived object, `archived ` precedes
 //! the size.
 
 use super::Mirror;
-use super::listed_manifests::short_id;
+use super::listed_manifests::{ListedManifests, short_id};
 use super::plan::{Plan, PlanState, Survey};
-use crate::backup::catalog::sidecar;
+use super::records::Records;
+use crate::backup::catalog::{Catalog, sidecar};
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::throttle::Throttled;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::credentials::KeyFileKind;
-use crate::backup::model::manifest::Manifest;
 use crate::backup::repair::overview::format_day;
 use crate::backup::repository::Repository;
 use crate::backup::store::Store;
@@ -31,7 +33,7 @@ use crate::backup::transfer::s3::{Bucket, Fetched, Tag, file_named, object, size
 use crate::error::Error;
 use crate::util::test_points::Point;
 use crate::util::threads::Shutdown;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -48,6 +50,8 @@ const TURN: Duration = Duration::from_secs(10);
 
 /// The state of one sync of one repository.
 pub struct BucketSync<'a> {
+    catalog: &'a dyn Catalog,
+    node: &'a str,
     metrics: &'a Metrics,
     shutdown: &'a Shutdown,
     scrub_period: Duration,
@@ -58,6 +62,7 @@ pub struct BucketSync<'a> {
     /// The verified objects, with their tag and the time of verification in seconds since 1970.
     verified: BTreeMap<String, (Tag, u64)>,
     plan: Plan,
+    records: Records,
     /// The paths of the files that the bucket must have, in upload order.
     names: Vec<String>,
     /// The number of objects that were verified, are still needed, and are not listed.
@@ -76,41 +81,18 @@ pub struct Synced {
     pub unknown: Option<FileId>,
 }
 
-/// Returns the paths of the config, key and sidecar files, with manifests last.
+/// Returns the paths of the local config, key and sidecar files.
 pub fn metadata_files(store: &Store) -> Result<Vec<String>, Error> {
     let keys = store.keys()?.into_iter().map(|id| format!("keys/{id}"));
     Ok(["config".to_owned()].into_iter().chain(keys).chain(sidecar::names(store)?).collect())
 }
 
-/// Returns the paths of the files that the bucket must have, in upload order. `metadata` are the
-/// local metadata files. A manifest follows its snapshot, and a revoked key does not come back.
-fn upload_order(
-    repository: &Repository,
-    plan: &Plan,
-    metadata: Vec<String>,
-    listing: &BTreeMap<String, Tag>,
-) -> Vec<String> {
-    let (mut manifests, mut names): (Vec<_>, Vec<_>) =
-        metadata.into_iter().partition(|name| sidecar::parse(name).is_some());
-    let revoked = revoked_keys(repository);
-    names.retain(|name| listing.contains_key(name) || !revoked.contains(name));
+/// Returns the paths of the files that the bucket must have, in upload order. A manifest follows
+/// its snapshot.
+fn upload_order(plan: &Plan, records: &Records, listed: &ListedManifests<'_>) -> Vec<String> {
+    let data = plan.kept.iter().map(|(kind, id)| kind.path(*id));
 
-    let snapshots = plan.kept.iter().filter(|(kind, _)| *kind == FileKind::Snapshot);
-    let snapshots = BTreeSet::from_iter(snapshots.map(|(_, id)| id.short()));
-    manifests.retain(|it| sidecar::parse(it).is_some_and(|it| snapshots.contains(short_id(it.0))));
-
-    // A mark for deletion follows the manifests of the snapshots that replace the marked one.
-    manifests.sort_by_cached_key(|it| !listing.contains_key(it) && is_marked(repository, it));
-
-    names.extend(plan.kept.iter().map(|(kind, id)| kind.path(*id)));
-    names.extend(manifests);
-    names
-}
-
-/// Returns whether the local manifest at `path` marks its snapshot for deletion.
-fn is_marked(repository: &Repository, path: &str) -> bool {
-    let json = fs::read(repository.store.root().join(path)).unwrap_or_default();
-    Manifest::from_json(&json).is_ok_and(|manifest| manifest.going.is_some())
+    records.keys().chain(data).chain(records.manifests(&plan.kept, listed)).collect()
 }
 
 fn revoked_keys(repository: &Repository) -> Vec<String> {
@@ -123,7 +105,7 @@ impl<'a> BucketSync<'a> {
     /// loads the verification records that are still valid.
     pub fn begin(
         mirror: &'a Mirror,
-        node: &str,
+        node: &'a str,
         repository: &'a Arc<Repository>,
         local: &CopyStatus,
         plans: &mut PlanState,
@@ -132,10 +114,12 @@ impl<'a> BucketSync<'a> {
         let listing = bucket.list_current(repository.id())?;
         mirror.claim(repository.id(), &Vec::from_iter(listing.keys().map(String::as_str)))?;
 
-        let metadata = metadata_files(&repository.store)?;
+        let catalog = &*mirror.catalog;
+        let records = Records::read(catalog, node, repository)?;
         let survey = Survey::take(mirror, node, repository, &listing)?;
         let plan = survey.plan(local.snapshot.as_deref(), plans);
-        let names = upload_order(repository, &plan, metadata, &listing);
+        let listed = ListedManifests::of(bucket, repository.id(), listing.keys());
+        let names = upload_order(&plan, &records, &listed);
 
         // If the file is missing or invalid, every object is verified again.
         let json = fs::read(repository.store.root().join(VERIFIED_FILE)).unwrap_or_default();
@@ -152,6 +136,8 @@ impl<'a> BucketSync<'a> {
             listing.get(name).is_some_and(is_unchanged) && *at <= now()
         });
         Ok(BucketSync {
+            catalog,
+            node,
             metrics,
             shutdown,
             scrub_period: *scrub_period,
@@ -160,6 +146,7 @@ impl<'a> BucketSync<'a> {
             listing,
             verified,
             plan,
+            records,
             names,
             lost,
         })
@@ -167,11 +154,8 @@ impl<'a> BucketSync<'a> {
 
     /// Returns `None` if it must begin again: it has stopped after its turn because `others_wait`,
     /// or a prune has overtaken it.
-    pub fn run(
-        mut self,
-        node: &str,
-        others_wait: &dyn Fn() -> bool,
-    ) -> Result<Option<Synced>, Error> {
+    pub fn run(mut self, others_wait: &dyn Fn() -> bool) -> Result<Option<Synced>, Error> {
+        let node = self.node;
         let store = &self.repository.store;
         let names = std::mem::take(&mut self.names);
         let obsolete = self.obsolete(&names);
@@ -246,10 +230,16 @@ impl<'a> BucketSync<'a> {
         due.try_for_each(|(_, name)| self.sync_file(name)).map(|()| true)
     }
 
-    /// Returns whether the bucket listed this file with the same size as the local one.
+    /// Returns whether the bucket listed this file with the size that it must have.
     fn has_expected_size(&self, name: &str) -> bool {
-        let local = self.repository.store.root().join(name).metadata();
-        self.listing.get(name).zip(local.ok()).is_some_and(|(tag, here)| size_in(tag) == here.len())
+        self.listing.get(name).is_some_and(|tag| Some(size_in(tag)) == self.size_of(name))
+    }
+
+    fn size_of(&self, name: &str) -> Option<u64> {
+        match self.records.content(name) {
+            Some(record) => Some(record.len() as u64),
+            None => Some(self.repository.store.root().join(name).metadata().ok()?.len()),
+        }
     }
 
     /// Ensures that the bucket has an intact copy of a file, uploading it if necessary.
@@ -277,20 +267,24 @@ impl<'a> BucketSync<'a> {
         }
     }
 
-    /// Reads a local file within the bandwidth limit. Returns its contents and hash, or `None` if
-    /// it was deleted meanwhile.
+    /// Returns the authentic content of a file and its hash, or `None` if it was deleted meanwhile.
     fn read(&self, name: &str) -> Result<Option<(Vec<u8>, FileId)>, Error> {
+        if let Some(record) = self.records.content(name) {
+            let is_registered = self.catalog.is_registered(self.node);
+            return Ok(is_registered.then(|| (record.to_vec(), FileId::of(record))));
+        }
+
+        let file = file_named(name).expect("all but the records are named by their hashes");
         let store = &self.repository.store;
         let (path, mut content) = (store.root().join(name), Vec::new());
         let read = File::open(&path)
             .and_then(|data| Throttled { data, throttle: store.pace() }.read_to_end(&mut content));
-        let file = file_named(name);
-        if !path.exists() && file.is_none_or(|file| store.ledger().is_removed(&file)) {
+        if !path.exists() && store.ledger().is_removed(&file) {
             return Ok(None);
         }
         read.map_err(Error::file("read", &path))?;
         let hash = FileId::of(&content);
-        if let Some(file) = file.filter(|(_, id)| *id != hash) {
+        if hash != file.1 {
             self.repository.heal([file]);
             return Err(Error::Backup(format!(
                 "the local copy of {name} is damaged; it will be uploaded after it is repaired"
@@ -318,8 +312,7 @@ impl<'a> BucketSync<'a> {
     fn make_room(&self, local: &[String], obsolete: &[String]) -> Result<(), Error> {
         let Some(room) = self.bucket.room() else { return Ok(()) };
         let new = local.iter().filter(|name| !self.listing.contains_key(*name));
-        let files = new.flat_map(|name| self.repository.store.root().join(name).metadata());
-        let needed: u64 = files.map(|file| file.len()).sum();
+        let needed: u64 = new.filter_map(|name| self.size_of(name)).sum();
 
         let freed: u64 = obsolete.iter().map(|name| size_in(&self.listing[name])).sum();
         if needed <= room || needed > room + freed {

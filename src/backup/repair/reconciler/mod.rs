@@ -424,9 +424,7 @@ impl Reconciler {
 
     /// Updates the sidecar, from which the catalog can be rebuilt if the tree is lost.
     fn write_sidecar(&self, host: &str, repository: &Repository) -> Result<(), Error> {
-        let (catalog, store) = (&self.catalog, &repository.store);
-        let is_known = |name: &str, changed| sidecar::has(store, name, changed);
-        sidecar::write(store, &catalog.originals(host, &is_known)?)
+        sidecar::write(&repository.store, &self.catalog.originals(host, &|_, _| false)?)
     }
 
     /// Fetches the indexes that prunes wrote, and adds their packs to the ledger.
