@@ -234,7 +234,7 @@ impl Backup {
             &config,
         )?;
         backup.ingest.bulk.get_or_init(|| bulk.clone());
-        let runs_config = backup.runs_config(config.location.clone(), key_file);
+        let runs_config = backup.runs_config(&config, key_file);
         let runs = Arc::new(run::Runs::start(runs_config, catalog, client, &root)?);
         runs.serve_agents(&bulk);
         backup.start_deleter(runs.backup_dir(), &root, &config)?;

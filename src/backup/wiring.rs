@@ -161,7 +161,7 @@ impl Backup {
         Ok(self.threads.spawn_blocking("backup tree", move || tree_backup.run())?)
     }
 
-    pub(super) fn runs_config(&self, location: String, key_file: PathBuf) -> RunsConfig {
+    pub(super) fn runs_config(&self, config: &BackupConfig, key_file: PathBuf) -> RunsConfig {
         RunsConfig {
             catalog: self.catalog.clone(),
             engine: self.engine.clone(),
@@ -174,7 +174,8 @@ impl Backup {
             pruner: self.pruner.clone(),
             passwords: self.passwords.clone(),
             overview: self.overview.clone(),
-            location,
+            location: config.location.clone(),
+            bucket: config.bucket.as_ref().map(|bucket| bucket.url().to_owned()),
             key_file,
         }
     }

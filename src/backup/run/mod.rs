@@ -104,6 +104,8 @@ pub(crate) struct RunsConfig {
     pub overview: Arc<Overview>,
     /// This replica's failure domain.
     pub location: String,
+    /// The URL of this replica's bucket.
+    pub bucket: Option<String>,
     /// The cluster's key file, which is never backed up.
     pub key_file: PathBuf,
 }

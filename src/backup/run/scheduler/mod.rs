@@ -114,6 +114,8 @@ pub struct Scheduler {
     passwords: Arc<Passwords>,
     /// This replica's failure domain.
     location: String,
+    /// The URL of this replica's bucket.
+    bucket: Option<String>,
     backup_dir: BackupDir,
     agents: Arc<Agents>,
     me: String,
@@ -176,6 +178,7 @@ impl Scheduler {
             overview: config.overview,
             passwords: config.passwords,
             location: config.location,
+            bucket: config.bucket,
             backup_dir,
             agents,
             me,

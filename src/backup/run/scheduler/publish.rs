@@ -84,13 +84,16 @@ impl Scheduler {
         });
     }
 
-    /// Writes this replica's location and the state of its copies.
+    /// Writes this replica's location, its bucket and the state of its copies.
     pub(super) fn publish_copies(&mut self) {
         let all = &self.survey.overviews;
         let rows = self.survey.copy_reports.rows(all);
         self.overview.set_copy_counts(rows.iter().map(|row| (&*row.node, row.there())));
 
         let published = matrix::publish_location(&self.backup_dir, &self.me, &self.location)
+            .and_then(|()| {
+                matrix::publish_bucket(&self.backup_dir, &self.me, self.bucket.as_deref())
+            })
             .and_then(|()| matrix::publish(&self.backup_dir, &self.me, all, &rows));
         if let Err(error) = published {
             log::warn!("backup: {error}; will retry");

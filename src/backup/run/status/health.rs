@@ -3,6 +3,7 @@
 
 use super::expected_tasks::Emptied;
 use super::history::parse_time;
+use super::matrix::NO_HOLDER;
 use super::pause;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
 use super::remedy::Remedy;
@@ -364,12 +365,14 @@ impl Review<'_> {
             self.alarm(message, Remedy::CompleteCopies, onset, None);
         }
 
+        let lacks_holder = copies.bucket_errors.values().any(|error| error == NO_HOLDER);
+        let remedy = if lacks_holder { Remedy::HoldAtBucket } else { Remedy::ReachBucket };
         for (url, error) in &copies.bucket_errors {
             let attempt = format!("cannot copy to {url}: ");
             self.fail(
                 ProblemKind::Copies,
                 format!("{attempt}{}", error.trim_start_matches(&attempt)),
-                Remedy::ReachBucket,
+                remedy,
             );
         }
         if let Some(message) = row.bucket_complaint() {
@@ -377,7 +380,7 @@ impl Review<'_> {
                 self.notice(ProblemKind::Copies, message.clone());
             }
             let onset = Onset::AfterGrace(Condition::BucketIncomplete);
-            self.alarm(message, Remedy::ReachBucket, onset, None);
+            self.alarm(message, remedy, onset, None);
         }
     }
 

@@ -17,6 +17,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const MATRIX: &str = "matrix";
+/// The prefix of `/backup/.bucket.REPLICA`, which has the URL of the replica's bucket.
+const BUCKET: &str = ".bucket.";
+/// The error of a bucket that no replica fills with a node's backups.
+pub(super) const NO_HOLDER: &str = "no replica that has this bucket holds the node";
 
 /// The state of all copies of one node's backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -130,11 +134,21 @@ impl NodeReport {
 
 /// Publishes the configured location of this replica, `me`.
 pub fn publish_location(backup_dir: &BackupDir, me: &str, location: &str) -> Result<(), Error> {
-    let file = format!("{LOCATION}{me}");
-    if location.is_empty() && backup_dir.read(Ino::BACKUP, &file).is_none() {
+    publish_setting(backup_dir, &format!("{LOCATION}{me}"), location)
+}
+
+/// Publishes the bucket of this replica, `me`. A rehearsal fills none.
+pub fn publish_bucket(backup_dir: &BackupDir, me: &str, url: Option<&str>) -> Result<(), Error> {
+    let url = url.filter(|_| !backup_dir.0.tree().is_rehearsal());
+
+    publish_setting(backup_dir, &format!("{BUCKET}{me}"), url.unwrap_or_default())
+}
+
+fn publish_setting(backup_dir: &BackupDir, file: &str, value: &str) -> Result<(), Error> {
+    if value.is_empty() && backup_dir.read(Ino::BACKUP, file).is_none() {
         return Ok(());
     }
-    backup_dir.put(Ino::BACKUP, &file, location.as_bytes())
+    backup_dir.put(Ino::BACKUP, file, value.as_bytes())
 }
 
 /// Publishes the state of this replica's copies. The first active replica also writes the matrix.
@@ -165,6 +179,8 @@ struct ReplicaReport {
     is_active: bool,
     /// Whether its copies do not count. A dead replica is active until its session expires.
     is_away: bool,
+    /// The URL of its bucket, whether or not it uploads anything.
+    bucket: Option<String>,
     nodes: BTreeMap<String, NodeReport>,
 }
 
@@ -177,10 +193,16 @@ impl ReplicaReport {
 impl CopyReports {
     pub fn read(backup_dir: &BackupDir) -> CopyReports {
         let report = |name: String| {
-            let json = backup_dir.read(Ino::BACKUP, &format!("{COPIES}{name}")).unwrap_or_default();
-            let nodes = serde_json::from_slice(&json).unwrap_or_default();
+            let read = |prefix| backup_dir.read(Ino::BACKUP, &format!("{prefix}{name}"));
+            let nodes: BTreeMap<String, NodeReport> =
+                serde_json::from_slice(&read(COPIES).unwrap_or_default()).unwrap_or_default();
+
+            let bucket = match read(BUCKET) {
+                Some(url) => String::from_utf8(url).ok().filter(|url| !url.is_empty()),
+                None => nodes.values().find_map(|it| Some(it.copy.bucket.as_ref()?.url.clone())),
+            };
             let is_active = backup_dir.is_active(&name);
-            ReplicaReport { is_active, is_away: !is_active, name, nodes }
+            ReplicaReport { is_active, is_away: !is_active, name, bucket, nodes }
         };
         CopyReports(backup_dir.replicas().into_iter().map(report).collect())
     }
@@ -230,14 +252,14 @@ impl CopyReports {
             };
             Copy { state: state.into(), verified: here.verified.clone() }
         };
-        let bucket_copy = |(bucket, is_active): (&BucketStatus, bool)| {
+        let bucket_copy = |(bucket, is_active): (BucketStatus, bool)| {
             let state = match bucket.problem {
                 _ if !is_active => "away",
                 Some(_) => "failing",
                 None if is_newest(&bucket.snapshot) => OK,
                 None => "behind",
             };
-            (bucket.url.clone(), Copy { state: state.into(), verified: bucket.verified.clone() })
+            (bucket.url, Copy { state: state.into(), verified: bucket.verified })
         };
 
         Row {
@@ -254,7 +276,7 @@ impl CopyReports {
     /// Returns the error of each bucket to which the node cannot be copied, by URL.
     pub fn bucket_errors(&self, node: &str) -> BTreeMap<String, String> {
         let mirrored = self.buckets(node).filter(|(_, is_active)| *is_active);
-        mirrored.filter_map(|(it, _)| Some((it.url.clone(), it.problem.clone()?))).collect()
+        mirrored.filter_map(|(it, _)| Some((it.url, it.problem?))).collect()
     }
 
     /// Returns a snapshot of unknown origin for each of the node's buckets that has one, by URL.
@@ -267,8 +289,8 @@ impl CopyReports {
             .collect()
     }
 
-    /// Returns the state of each of the node's buckets, and whether its reporter is active.
-    fn buckets(&self, node: &str) -> impl Iterator<Item = (&BucketStatus, bool)> {
+    /// Returns the state of the node in each bucket, and whether its reporter is active.
+    fn buckets(&self, node: &str) -> impl Iterator<Item = (BucketStatus, bool)> {
         let mut buckets = BTreeMap::new();
         for report in &self.0 {
             let Some(bucket) = report.copy(node).and_then(|it| it.bucket.as_ref()) else {
@@ -276,10 +298,26 @@ impl CopyReports {
             };
             // Another replica has taken over from one that is away.
             if report.is_active || !buckets.contains_key(&bucket.url) {
-                buckets.insert(&bucket.url, (bucket, report.is_active));
+                buckets.insert(&bucket.url, (bucket.clone(), report.is_active));
             }
         }
+
+        for url in self.0.iter().filter_map(|report| report.bucket.as_ref()) {
+            buckets.entry(url).or_insert_with(|| self.unreported_bucket(node, url));
+        }
         buckets.into_values()
+    }
+
+    /// Returns the state of a node in a bucket on which no replica reports, and whether one that
+    /// has the bucket is active. It is an error if only replicas without the bucket hold the node.
+    fn unreported_bucket(&self, node: &str, url: &str) -> (BucketStatus, bool) {
+        let with_bucket = || self.0.iter().filter(|it| it.bucket.as_deref() == Some(url));
+        let is_held = self.of(node).flatten().any(|it| !it.elsewhere && it.snapshot.is_some());
+        let is_elsewhere = with_bucket().all(|it| it.copy(node).is_some_and(|it| it.elsewhere));
+
+        let problem = (is_held && is_elsewhere).then(|| NO_HOLDER.to_owned());
+        let status = BucketStatus { url: url.to_owned(), problem, ..BucketStatus::default() };
+        (status, with_bucket().any(|it| it.is_active))
     }
 }
 
@@ -324,5 +362,37 @@ mod tests {
         assert_eq!(alarm(OK), None);
         assert_eq!(alarm("behind").unwrap(), "only 1 of 2 copies of the newest snapshot");
         assert!(alarm("damaged").unwrap().ends_with("repository files are damaged or missing"));
+    }
+
+    /// Each word is a replica. It `has` the node, is `elsewhere`, or is `silent` on it. With `+` it
+    /// has the bucket, and with `!` it is down.
+    #[test]
+    fn a_bucket_without_a_report_on_a_node_is_not_ok() {
+        let report = |word: &str| {
+            let snapshot = word.contains("has").then(|| "s".to_owned());
+            let elsewhere = word.contains("elsewhere");
+            let copy = CopyStatus { snapshot, elsewhere, ..CopyStatus::default() };
+            let node = ("web".to_owned(), NodeReport { copy, unknown_in_bucket: None });
+            ReplicaReport {
+                name: word.into(),
+                is_active: !word.contains('!'),
+                is_away: word.contains('!'),
+                bucket: word.contains('+').then(|| "/nas".into()),
+                nodes: (!word.contains("silent")).then_some(node).into_iter().collect(),
+            }
+        };
+
+        for (replicas, expected) in [
+            ("has elsewhere", None),
+            ("has elsewhere+", Some("failing")),
+            ("has elsewhere+!", Some("away")),
+            ("has+ elsewhere+", Some("behind")),
+            ("has silent+", Some("behind")),
+            ("elsewhere+ elsewhere+", Some("behind")),
+        ] {
+            let reports = CopyReports(replicas.split(' ').map(report).collect());
+            let row = reports.row("web", &NodeOverview::default());
+            assert_eq!(row.buckets.get("/nas").map(|it| &*it.state), expected, "{replicas}");
+        }
     }
 }

@@ -20,6 +20,8 @@ pub(crate) enum Remedy {
     ReplaceData,
     CompleteCopies,
     ReachBucket,
+    /// The replicas that hold the node lack the bucket.
+    HoldAtBucket,
     /// The bucket has a snapshot of unknown origin.
     ForgetInBucket,
     Prune,
@@ -66,6 +68,10 @@ impl Remedy {
                 "`keepfs backup matrix` names the replicas: start them, or free space there".into()
             }
             Remedy::ReachBucket => "check the bucket, its credentials and the network".into(),
+            Remedy::HoldAtBucket => format!(
+                "give the bucket to a replica that holds the node, or set `copies` in \
+                 {directory}/strategy to the number of replicas; a full replica holds none"
+            ),
             Remedy::ForgetInBucket => {
                 "restore what you need from it with restic, and run `restic forget` on it".into()
             }

@@ -168,6 +168,22 @@ fn a_full_directory_makes_room() {
     run("observer", "full_bucket");
 }
 
+/// B32
+#[test]
+fn damaged_records_are_repaired_and_stay_out_of_the_bucket() {
+    if has_programs(&["nc"]) {
+        run("observer", "damaged_records");
+    }
+}
+
+/// B32, B33
+#[test]
+fn a_bucket_that_nobody_fills_fails_the_node() {
+    if has_programs(&["nc"]) {
+        run("replica", "unfilled_bucket");
+    }
+}
+
 /// B7, B56
 #[test]
 fn every_tool_stores_one_snapshot() {
