@@ -41,6 +41,8 @@ impl Clients {
     fn build(location: &Location, settings: Settings) -> Result<Clients, String> {
         let idle_timeout =
             duration(&settings, ClientConfigKey::Timeout)?.unwrap_or(DEFAULT_IDLE_TIMEOUT);
+        // The other half is left for the request that succeeds.
+        let transport = |client| Transport { client, backoff: idle_timeout / 2 };
         let s3 = |http: reqwest::ClientBuilder, headers: HeaderMap| {
             let http = http.default_headers(headers.clone()).build().map_err(|it| causes(&it))?;
             let retry_timeout = Duration::from_secs(20);
@@ -48,12 +50,13 @@ impl Clients {
             values
                 .fold(AmazonS3Builder::new(), |all, (key, value)| all.with_config(*key, value))
                 .with_client_options(ClientOptions::new().with_default_headers(headers))
-                .with_http_connector(Transport(http))
+                .with_http_connector(transport(http))
                 .with_endpoint(&location.endpoint)
                 .with_bucket_name(&location.bucket)
                 // Objects are deleted one by one, and some servers lack the other call.
                 .with_disable_bulk_delete(true)
                 .with_checksum_algorithm(Checksum::SHA256)
+                // These retries resume a download. Waiting for a busy server is left to `Transport`.
                 .with_retry(RetryConfig { max_retries: 2, retry_timeout, ..Default::default() })
                 .build()
                 .map_err(|error| error.to_string())
@@ -71,7 +74,7 @@ impl Clients {
             settings,
             store,
             uploads,
-            http: HttpClient::new(Transport(http)),
+            http: HttpClient::new(transport(http)),
             signing_region,
             idle_timeout,
         })

@@ -11,6 +11,7 @@ mod object_lock;
 mod requests;
 mod settings;
 mod transport;
+mod xml;
 
 pub(crate) use directory::is_directory_bucket;
 pub(crate) use object_lock::{DefaultRetention, Retention};

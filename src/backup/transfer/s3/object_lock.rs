@@ -2,6 +2,7 @@
 
 use super::clients::causes;
 use super::requests::S3Bucket;
+use super::xml::element;
 use crate::error::Error;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -165,12 +166,6 @@ fn parse_retention(xml: &str) -> Option<Retention> {
     let number = |name| element(rule, name)?.parse::<i64>().ok().filter(|number| *number > 0);
     let days = number("Days").or_else(|| Some(number("Years")?.saturating_mul(365)))?;
     Some(Retention { mode, period: SignedDuration::from_hours(24 * days.min(DAYS_MAX)) })
-}
-
-/// Returns the content of the first element with this name and without attributes.
-fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    Some(rest.split_once(&format!("</{name}>"))?.0.trim())
 }
 
 #[cfg(test)]

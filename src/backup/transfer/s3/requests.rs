@@ -71,10 +71,11 @@ impl S3Bucket {
 
     pub fn list_with_legacy(&self, directory: &str) -> Result<BTreeMap<String, Tag>, Error> {
         let current = self.list_below(&self.location.key(directory))?;
-        let legacy = self.location.legacy_key(directory).and_then(|below| {
+        let legacy = match self.location.legacy_key(directory).map(|it| self.list_below(&it)) {
             // The bucket's policy may allow the configured prefix only.
-            self.list_below(&below).inspect_err(|error| log::debug!("backup: {error}")).ok()
-        });
+            Some(Err(error)) if error.to_string().contains("status code: 40") => None,
+            other => other.transpose()?,
+        };
         Ok(legacy.into_iter().flatten().chain(current).collect())
     }
 

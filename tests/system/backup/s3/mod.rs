@@ -40,6 +40,38 @@ fn a_listing_ends_at_an_empty_or_repeated_token() {
 }
 
 #[test]
+fn a_cut_listing_needs_a_token() {
+    let server = Server::start(None);
+    let (bucket, _file) = client(&server, "b", "");
+    server.state().is_truncated = true;
+
+    for (token, expected) in [("", "has no continuation token"), ("next", "repeats")] {
+        server.state().token = token;
+        let error = bucket.list(REPOSITORY).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn requests_wait_for_a_busy_server_but_not_for_ever() {
+    let server = Server::start(None);
+    let (bucket, _file) = client(&server, "b", "");
+    let kinds = ["PUT /b/", "GET /b/", "list-type", "DELETE /b/"];
+    server.state().slow_downs = kinds.map(|kind| (kind, 4)).into();
+
+    let name = object(REPOSITORY, "config");
+    bucket.put(&name, vec![1]).unwrap();
+    assert_eq!(bucket.get(&name).unwrap().0, vec![1]);
+    assert_eq!(bucket.list(REPOSITORY).unwrap().len(), 1);
+    bucket.remove(&name).unwrap();
+    assert_eq!(server.state().requests.len(), 20);
+
+    let (bucket, _file) = client(&server, "b", "AWS_TIMEOUT=1s");
+    server.state().slow_downs = [("", usize::MAX)].into();
+    bucket.list(REPOSITORY).unwrap_err();
+}
+
+#[test]
 fn changed_credentials_are_used_unless_they_are_invalid() {
     let server = Server::start(None);
     let (bucket, file) = client(&server, "b", "AWS_SESSION_TOKEN=first");
@@ -89,7 +121,7 @@ fn a_reply_that_announces_a_petabyte_fails_only_its_request() {
     let server = Server::start(None);
     let (bucket, _file) = client(&server, "b", "");
 
-    for status in [200, 403, 500] {
+    for status in [200, 403, 501] {
         let reply = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n<", 1_u64 << 50);
         server.state().raw_reply = Some(reply);
         bucket.list(REPOSITORY).unwrap_err();
@@ -289,9 +321,12 @@ fn credentials_that_cannot_see_object_locks_get_a_warning() {
     }
     let server = Server::start(None);
     server.state().hides_lock_rule = true;
+    server.state().slow_downs = [("?object-lock", 1)].into();
     let all = settings(&server).to_vec();
     let runs = BackupFixture::on(Cluster::start_with(1, all.leak()));
 
     runs.sh("cp $s/one $a$n/backup");
     runs.cluster.replicas[0].wait_for_log("their locks will run out");
+    // A busy server has not failed the node.
+    runs.sh(&format!("! grep SlowDown {}", runs.cluster.replicas[0].log().display()));
 }

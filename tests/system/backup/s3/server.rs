@@ -25,6 +25,10 @@ pub struct State {
     pub pause: Duration,
     /// The continuation token of every page.
     pub token: &'static str,
+    /// Whether every page says that more follow.
+    pub is_truncated: bool,
+    /// How many more requests get 503, by a part of their method and target.
+    pub slow_downs: BTreeMap<&'static str, usize>,
     /// The whole reply to every request, with its status line.
     pub raw_reply: Option<String>,
     /// The reply to `?object-lock`, and the headers of every reply.
@@ -126,6 +130,12 @@ impl State {
         if self.redirect.is_some() {
             return error(307, "TemporaryRedirect");
         }
+        let request = format!("{method} {target}");
+        let mut slow_downs = self.slow_downs.iter_mut();
+        if let Some((_, left)) = slow_downs.find(|(it, left)| request.contains(*it) && **left > 0) {
+            *left -= 1;
+            return error(503, "SlowDown");
+        }
         // Several services lack the call that deletes many objects.
         if method == "POST" {
             return error(501, "NotImplemented");
@@ -159,7 +169,7 @@ impl State {
     fn list(&self, target: &str) -> String {
         let url = reqwest::Url::parse(&format!("http://127.0.0.1{target}")).unwrap();
         let prefix = url.query_pairs().find(|(name, _)| name == "prefix").unwrap_or_default().1;
-        let mut xml = "<ListBucketResult><IsTruncated>false</IsTruncated>".to_owned();
+        let mut xml = format!("<ListBucketResult><IsTruncated>{}</IsTruncated>", self.is_truncated);
         for (key, content) in self.objects.iter().filter(|(key, _)| key.starts_with(&*prefix)) {
             xml += &format!(
                 "<Contents><Key>{key}</Key><Size>{}</Size><ETag>\"e\"</ETag>\
