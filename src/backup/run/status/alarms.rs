@@ -22,6 +22,9 @@ use std::time::Duration;
 
 /// The file in `/backup` that lists the open alarms, one per line.
 const ALARMS: &str = "alarms";
+/// The same list with the causes of private nodes, which tell one of their alarms from the next.
+/// Only root can read it.
+const FULL_ALARMS: &str = ".alarms";
 
 const PRIVATE_CAUSE: &str = "the node is private; `keepfs backup status` has the cause";
 
@@ -29,10 +32,11 @@ const PRIVATE_CAUSE: &str = "the node is private; `keepfs backup status` has the
 const GRACE: SignedDuration = SignedDuration::from_mins(10);
 
 impl BackupDir {
-    /// Returns the lines of the alarms file.
+    /// Returns the [`Alarm::line`] of each published alarm.
     pub(crate) fn published_alarms(&self) -> BTreeSet<String> {
-        let text = self.read(Ino::BACKUP, ALARMS).unwrap_or_default();
-        String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
+        let lists =
+            [ALARMS, FULL_ALARMS].map(|name| self.read(Ino::BACKUP, name).unwrap_or_default());
+        String::from_utf8_lossy(&lists.concat()).lines().map(str::to_owned).collect()
     }
 }
 
@@ -57,6 +61,7 @@ impl Publisher {
     ) -> Result<Option<Timestamp>, Error> {
         let before = std::mem::take(&mut self.begins);
         let published = backup_dir.published_alarms();
+        let mut full_alarms = String::new();
         let mut alarms = Vec::new();
         let mut others = Vec::new();
         let mut later = Vec::new();
@@ -87,20 +92,19 @@ impl Publisher {
                     log::error!("backup of {line}");
                     notify(backup_dir, node, alarm);
                 }
-                own.push(advice(node, verdict, line, alarm.remedy));
+                full_alarms += &format!("{line}\n");
+                let shown = if shows_causes(backup_dir, node) { line } else { private_line(node) };
+                own.push(advice(node, verdict, shown, alarm.remedy));
             }
 
             let other = other_problem(backup_dir, node, verdict);
             alarms.extend(own.iter().cloned());
             others.extend(other.clone());
-            if !own.is_empty() && !has_public_status(backup_dir, node) {
-                let message = escape::message(format!("{}: {PRIVATE_CAUSE}", node.name));
-                own.iter_mut().for_each(|alarm| alarm.message.clone_from(&message));
-            }
             own.extend(other);
             by_node.push((node, own));
         }
 
+        write_list(backup_dir, FULL_ALARMS, &full_alarms)?;
         write_lists(backup_dir, &alarms, others)?;
         for (node, problems) in by_node {
             node_problems::write(backup_dir, me, node, problems)?;
@@ -138,7 +142,7 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
 
     // The tree's node is made by its first backup, which is then under way.
     if verdict.health.is_waiting() {
-        let cause = match verdict.awaited.as_ref().filter(|_| has_public_status(backup_dir, node)) {
+        let cause = match verdict.awaited.as_ref().filter(|_| shows_causes(backup_dir, node)) {
             Some(source) => format!("no backup yet of {source}"),
             None => "no backup yet".to_owned(),
         };
@@ -149,11 +153,20 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
         .filter(|it| it.remedy.is_some())
         .filter(|it| verdict.alarms.iter().all(|alarm| alarm.message != it.message))
         .min_by_key(|it| it.remedy != Some(Remedy::ReplaceData))?;
-    let cause = match node.name == TREE_NODE || has_public_status(backup_dir, node) {
+    let cause = match shows_causes(backup_dir, node) {
         true => &worst.message,
         false => PRIVATE_CAUSE,
     };
     Some(problem(cause, worst.remedy?))
+}
+
+fn private_line(node: &Node) -> String {
+    escape::line(format!("{}: {PRIVATE_CAUSE}", node.name))
+}
+
+/// The tree's node is private because of its snapshots, and not of its causes.
+fn shows_causes(backup_dir: &BackupDir, node: &Node) -> bool {
+    node.name == TREE_NODE || has_public_status(backup_dir, node)
 }
 
 /// A cause can quote a command or its output, and every user can read the cluster's status.
@@ -199,7 +212,9 @@ fn write_list(backup_dir: &BackupDir, name: &str, text: &str) -> Result<(), Erro
     if text.is_empty() && backup_dir.read(Ino::BACKUP, name).is_none() {
         return Ok(());
     }
-    backup_dir.put(Ino::BACKUP, name, text.as_bytes())
+
+    let mode = if name == FULL_ALARMS { 0o600 } else { 0o644 };
+    backup_dir.put_with_mode(Ino::BACKUP, name, text.as_bytes(), mode)
 }
 
 /// Runs the alarm's `notify` command on a background thread, if it has one that a replica may run.

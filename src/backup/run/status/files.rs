@@ -192,11 +192,22 @@ impl BackupDir {
     /// Sets a file's content, creating the file if needed. An existing file is updated atomically,
     /// and only if it differs.
     pub fn put(&self, directory: Ino, name: &str, text: &[u8]) -> Result<(), Error> {
+        self.put_with_mode(directory, name, text, 0o644)
+    }
+
+    /// Like [`BackupDir::put`], with the mode that a new file gets.
+    pub(super) fn put_with_mode(
+        &self,
+        directory: Ino,
+        name: &str,
+        text: &[u8],
+        mode: u32,
+    ) -> Result<(), Error> {
         let found = self.0.tree().lookup(directory, name.as_bytes());
         let ino = match found {
             Ok(ino) if self.content(ino).as_deref() == Some(text) => return Ok(()),
             Ok(ino) => ino,
-            Err(_) => self.create(directory, name, 0o644)?,
+            Err(_) => self.create(directory, name, mode)?,
         };
         self.overwrite(ino, text)
     }
