@@ -13,7 +13,7 @@ use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::{Caller, Mount, reply_empty};
 use crate::procfs::exit_status::{ExitState, TrackedProcess};
 use crate::procfs::programs::Trait;
-use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode};
+use crate::tree::{Attributes, Command, Ino, Kind, Name, NewNode, SetAttributes};
 use fuser::{Errno, ReplyEmpty};
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -169,9 +169,31 @@ impl Mount {
             self.streams.watch_copier(copier, snapshot);
         }
 
+        self.close_history(file.ino)?;
+
         // Another host may have begun the next file under this name.
         let is_same = self.core.cluster.tree().lookup(file.node, &file.name) == Ok(file.ino);
         if is_same { self.core.submit_unrequested(unlink) } else { Ok(()) }
+    }
+
+    /// Closes a stored file to other users. The history applies a removed file's last mode to all
+    /// of its versions, under all of its former names.
+    ///
+    /// An erasure would not do: an observer cannot propose one, each rewrites the history of all
+    /// replicas, and it takes every file that was ever at or below the path.
+    fn close_history(&self, ino: Ino) -> Result<(), Errno> {
+        let file = self.core.cluster.tree().attributes(ino);
+        // With another name, it remains an ordinary file.
+        let Some(file) = file.filter(|it| it.links == 1 && it.mode & 0o077 != 0) else {
+            return Ok(());
+        };
+
+        let set = SetAttributes { mode: Some(file.mode & 0o700), ..SetAttributes::default() };
+        match self.core.submit_unrequested(Command::SetAttributes { ino, set }) {
+            // Root's file on a squashed observer, or one that another host has just removed.
+            Err(errno) if [libc::EACCES, libc::ESTALE].contains(&errno.code()) => Ok(()),
+            result => result,
+        }
     }
 
     fn send_file(&self, ino: Ino, sink: &mut dyn StreamSink, stop: &AtomicBool) -> io::Result<()> {
