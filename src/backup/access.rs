@@ -7,11 +7,11 @@ use super::catalog::{SNAPSHOTS, text_files};
 use super::ingest::writer::Writer;
 use super::model::manifest::Manifest;
 use super::run::requests::forwarded::{CANCEL, DRILL, PRUNE, RUN};
-use super::strategy::parse_tasks;
+use crate::backup_api::readers::named_readers;
 use crate::backup_api::streams::RESTORE;
 use crate::peers::identity::Role;
 use crate::peers::rpc::call::Call;
-use crate::tree::{Ino, ObserverId, Reach, Tree, is_tree_node_name};
+use crate::tree::{Attributes, Ino, ObserverId, Reach, Tree, is_tree_node_name};
 use rustix::io::Errno;
 use std::io;
 
@@ -191,11 +191,8 @@ fn may_read(tree: &Tree, caller: &Caller, action: Action<'_>) -> bool {
 
 /// Returns whether no new snapshot of a run displaces an old one.
 fn keeps_all(tree: &Tree, node: Ino) -> bool {
-    let find = |name: &str| {
-        text_files::content(tree, tree.lookup(Ino::BACKUP_STRATEGY, name.as_bytes()).ok()?).ok()
-    };
-    let tasks = parse_tasks(&text_files::reviewed_strategy(tree, node), &find);
-    tasks.iter().flatten().all(|task| task.strategy.keep.is_none())
+    let tasks = text_files::tasks(tree, &text_files::reviewed_strategy(tree, node));
+    tasks.iter().all(|task| task.strategy.keep.is_none())
 }
 
 /// Returns whether the observer has written what the node's `backup` file reads as.
@@ -239,14 +236,17 @@ fn needs_no_root(
         }
         // The mode of a `backup` directory says nothing about who may read its former contents.
         NodeAction::ReadStream => {
-            // A dump is usually created with mode 644, and root there can become any user.
+            // Root there can become any user, including the owner and the named readers.
             let is_own = |it: ObserverId<'_>| {
                 tree.manages_node(it, node) || has_written_latest(tree, node, it)
             };
+            let is_for_users = |file: Attributes| match named_readers(tree, node).is_empty() {
+                true => file.uid != 0 && tree.opens_for_users(file.ino, false),
+                false => tree.opens_for_users(node, false),
+            };
             runs_node
                 || observer.is_none_or(is_own)
-                    && stream
-                        .is_some_and(|it| !it.is_directory() && tree.opens_for_users(it.ino, false))
+                    && stream.is_some_and(|it| !it.is_directory() && is_for_users(it))
         }
         NodeAction::WriteStream | NodeAction::MarkSuspect { .. } => {
             stream.is_some_and(|it| tree.opens_for_users(it.ino, true))

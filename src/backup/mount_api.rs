@@ -3,21 +3,25 @@
 
 use super::Backup;
 use super::access::Caller;
+use super::catalog::newest_first;
 use super::ingest::acceptance;
 use super::ingest::directory::NewDirectory;
 use super::ingest::sink::Origin;
 use super::ingest::writer::{Standing, Writer};
 use super::model::manifest::{Manifest, State};
 use super::model::stored_text::Marker;
+use super::read::browse::producers;
 use super::run::status::gauges::HealthGauges;
 use super::run::{ReplyDone, RunReply, as_errno};
 use super::strategy::{StorageOptions, fault_in};
 use crate::backup_api::directory::DirectoryListing;
+use crate::backup_api::dumps;
 use crate::backup_api::streams::{
     DirectoryOutcome, RESTORE, StreamDone, StreamSink, StreamSource, StreamStore,
 };
 use crate::cluster::Cluster;
 use crate::cluster::metrics::MetricSource;
+use crate::error::Error;
 use crate::tree::{Ino, Tree};
 use std::io::{self, Read};
 use std::time::Duration;
@@ -90,6 +94,26 @@ impl Backup {
         }
     }
 
+    /// Returns the manifest of what the node's `backup` file reads as. Fails with ENOTUNIQ if the
+    /// node has several dumps.
+    pub(super) fn only_stream(&self, node: &str) -> io::Result<Manifest> {
+        let newest = self.streams.newest(node).map_err(|error| read_error(node, &error))?;
+        let tasks = self.runs.as_ref().map(|runs| runs.tasks_of(node)).unwrap_or_default();
+
+        let all = newest_first(&*self.catalog, node).map_err(|error| read_error(node, &error))?;
+        let is_dump = |it: &Manifest| it.is_one_file() && it.is_whole() && !it.is_outsider();
+        let stored = all.map(|(_, manifest)| manifest).filter(is_dump).map(|it| it.strategy);
+        if !dumps::are_several(stored, &producers(&tasks)) {
+            return Ok(newest);
+        }
+
+        log::warn!(
+            "backup of {node} cannot be read: the node has several dumps; name one, as in \
+             `keepfs backup restore NODE:DUMP -`"
+        );
+        Err(rustix::io::Errno::NOTUNIQ.into())
+    }
+
     /// Returns how the node's strategy wants streams to be stored.
     fn form(&self, node: &str) -> StorageOptions {
         self.runs.as_ref().map(|runs| runs.form(node)).unwrap_or_default()
@@ -154,19 +178,9 @@ impl StreamStore for Backup {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>> {
-        let opened = self.streams.newest(name).and_then(|manifest| {
-            let Manifest { snapshot, bytes, .. } = manifest;
-            self.streams.open(name.to_owned(), snapshot, bytes)
-        });
-        match opened {
-            Ok(source) => Ok(Box::new(source)),
-            Err(error) => {
-                if error.errno() != libc::ENODATA {
-                    log::error!("backup of {name} cannot be read: {error}");
-                }
-                Err(io::Error::from_raw_os_error(error.errno()))
-            }
-        }
+        let Manifest { snapshot, bytes, .. } = self.only_stream(name)?;
+        let source = self.streams.open(name.to_owned(), snapshot, bytes);
+        Ok(Box::new(source.map_err(|error| read_error(name, &error))?))
     }
 
     fn doubt(&self, name: &str, snapshot: &str, why: &str) {
@@ -192,6 +206,14 @@ impl StreamStore for Backup {
         let gauges = self.survey().map(|survey| HealthGauges::of(&survey)).unwrap_or_default();
         self.metrics.render(active) + &self.overview.render(gauges.alarms) + &gauges.failing
     }
+}
+
+/// Converts an error to an errno, and logs it unless the node just has no stream yet.
+fn read_error(node: &str, error: &Error) -> io::Error {
+    if error.errno() != libc::ENODATA {
+        log::error!("backup of {node} cannot be read: {error}");
+    }
+    io::Error::from_raw_os_error(error.errno())
 }
 
 impl MetricSource for Backup {

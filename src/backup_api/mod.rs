@@ -5,6 +5,8 @@ pub(crate) mod backup_files;
 pub(crate) mod backups;
 pub mod delivered_files;
 pub mod directory;
+pub(crate) mod dumps;
+pub(crate) mod readers;
 pub mod snapshots;
 pub mod streams;
 pub(crate) mod tar_header;

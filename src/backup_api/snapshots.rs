@@ -4,6 +4,7 @@
 //! `/backup/node/NODE/snapshots/2026-11-22T17-30-00Z-1a2b3c4d`. The mount presents it as a
 //! directory, `2026-11-22T17-30-00Z-full-1a2b3c4d`, that contains the manifest.
 
+use super::dumps::Producer;
 use super::streams::StreamSource;
 use crate::tree::{Ino, Kind, Tree};
 use bincode::{Decode, Encode};
@@ -94,6 +95,8 @@ pub struct SnapshotSummary {
     pub is_complete: bool,
     /// The size of the stream in bytes, or `None` if the snapshot is not a stream.
     pub stream: Option<u64>,
+    /// Set if it is a dump: a stream that is restored as one file.
+    pub dump: Option<Producer>,
     /// Whether the snapshot contains files that can be browsed.
     pub has_files: bool,
     /// Whether it is of the node's `backup` directory.
@@ -148,6 +151,10 @@ pub struct SnapshotEntry {
 pub trait SnapshotStore: Send + Sync {
     /// Summarizes a manifest, or returns `None` if it is not valid. Never blocks.
     fn describe(&self, manifest: &[u8]) -> Option<SnapshotSummary>;
+    /// Returns the producers among a node's current tasks. Never blocks.
+    fn dump_tasks(&self, _tree: &Tree, _node: &str) -> Vec<String> {
+        Vec::new()
+    }
     /// Returns a directory's listing if it is cached in memory. Never blocks.
     fn listed(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>) -> Option<Listing>;
     /// Lists a directory, or the snapshot's root if `directory` is `None`. May block for a long

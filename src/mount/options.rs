@@ -300,12 +300,12 @@ fn parse_umask(bits: &str) -> Result<u32, String> {
     mask.ok_or_else(|| format!("umask={bits} is not an octal number up to 777"))
 }
 
-fn uid_of(user: &str) -> Result<u32, String> {
+pub(super) fn uid_of(user: &str) -> Result<u32, String> {
     let named = || nix::unistd::User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
     user.parse().ok().or_else(named).ok_or_else(|| format!("uid={user}: there is no such user"))
 }
 
-fn gid_of(group: &str) -> Result<u32, String> {
+pub(super) fn gid_of(group: &str) -> Result<u32, String> {
     let named =
         || nix::unistd::Group::from_name(group).ok().flatten().map(|group| group.gid.as_raw());
     group.parse().ok().or_else(named).ok_or_else(|| format!("gid={group}: there is no such group"))

@@ -147,8 +147,8 @@ fn each_snapshot_is_a_directory_and_latest_is_the_newest_complete_one() {
     assert_eq!(browsing.sh(streams), "manifest\nstream\nfirst\nsecond\nsecond");
 }
 
-/// B22: snapshots are read-only, and only root can enter `files`. The mode of `backup` controls who
-/// can read a stream.
+/// B22: snapshots are read-only, and only root can enter `files`. Other users can read a
+/// stream once they are named.
 #[test]
 fn snapshots_are_read_only_and_only_root_can_browse_their_files() {
     if !can_mount() || !has_programs(&["setpriv"]) {
@@ -156,7 +156,7 @@ fn snapshots_are_read_only_and_only_root_can_browse_their_files() {
     }
     let browsing = Browsing::start();
     browsing.sh("chmod 644 $s/one; echo full > $a$n/run; mkdir $a/backup/node/db
-         echo dump > $a/backup/node/db/backup; chmod 600 $a/backup/node/db/backup");
+         echo dump > $a/backup/node/db/backup");
     for change in [
         "rm -f $f/one",
         "rm -rf $b$n/snapshots/*",
@@ -192,7 +192,7 @@ fn snapshots_are_read_only_and_only_root_can_browse_their_files() {
     assert_denied("cat $b/backup/node/db/snapshots/latest/stream");
     let read = "other cat $b$n/snapshots/latest/manifest | grep -c signature";
     assert_eq!(browsing.sh(&format!("{other}; {read}")), "1");
-    browsing.sh("chmod 644 $a/backup/node/db/backup");
+    browsing.sh("echo user:65534 > $a/backup/node/db/readers");
     let read = "other cat $b/backup/node/db/snapshots/latest/stream";
     assert_eq!(browsing.sh(&format!("{other}; {read}")), "dump");
 }
@@ -307,6 +307,7 @@ impl SnapshotStore for SlowStore {
             name,
             is_complete: true,
             stream: None,
+            dump: None,
             has_files: true,
             is_directory: false,
             aside: None,

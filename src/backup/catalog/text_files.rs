@@ -1,6 +1,7 @@
 //! Helpers that read small text files and their directories from the tree.
 
-use crate::backup::strategy::host_name;
+use crate::backup::strategy::task::Task;
+use crate::backup::strategy::{host_name, parse_tasks};
 use crate::tree::{Ino, Refusal, Tree};
 
 /// Returns the entries of a directory, skipping names that are not UTF-8.
@@ -35,6 +36,13 @@ pub(crate) fn host(tree: &Tree, node: Ino) -> Option<String> {
 pub(crate) fn reviewed_strategy(tree: &Tree, node: Ino) -> Vec<u8> {
     let current = || content(tree, tree.lookup(node, b"strategy").ok()?).ok();
     tree.unreviewed(node).map(|mark| mark.reviewed).or_else(current).unwrap_or_default()
+}
+
+/// Returns the valid tasks in the `text` of a node's `strategy`.
+pub(crate) fn tasks(tree: &Tree, text: &[u8]) -> Vec<Task> {
+    let find =
+        |name: &str| content(tree, tree.lookup(Ino::BACKUP_STRATEGY, name.as_bytes()).ok()?).ok();
+    parse_tasks(text, &find).into_iter().flatten().collect()
 }
 
 /// Returns whether a directory in `/backup/node` is only what is left of a deleted node.

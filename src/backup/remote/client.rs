@@ -3,7 +3,7 @@
 use super::call::{Connection, RemoteSink, RemoteSource};
 use super::{Reply, Request, directory};
 use crate::backup::catalog::text_files;
-use crate::backup::read::browse::{ListingCache, describe};
+use crate::backup::read::browse::{ListingCache, describe, dump_tasks};
 use crate::backup::run::agent;
 use crate::backup::strategy::fault_in;
 use crate::backup_api::directory::DirectoryListing;
@@ -116,6 +116,10 @@ impl StreamStore for Remote {
 impl SnapshotStore for Remote {
     fn describe(&self, manifest: &[u8]) -> Option<SnapshotSummary> {
         describe(manifest)
+    }
+
+    fn dump_tasks(&self, tree: &Tree, node: &str) -> Vec<String> {
+        dump_tasks(tree, node)
     }
 
     fn listed(&self, of: &Snapshot, directory: Option<&DirectoryId>) -> Option<Listing> {

@@ -146,8 +146,7 @@ impl Server {
                 return wait_with_keepalive(call, |done| sink.finish(done)).map(Reply::Kept);
             }
             Request::LatestStream { node } => {
-                let newest = backup.streams.newest(&node);
-                let newest = newest.map_err(|error| io::Error::from_raw_os_error(error.errno()))?;
+                let newest = backup.only_stream(&node)?;
                 return Ok(Reply::Snapshot(
                     Snapshot { node, manifest: newest.name() },
                     newest.bytes,

@@ -1,9 +1,11 @@
 //! Permission checks for what the daemon reads or stores for a caller, which the kernel omits.
 
 use super::is_loose_file;
+use crate::backup_api::readers::{Reader, is_operator, named_readers};
+use crate::mount::options::{gid_of, uid_of};
 use crate::mount::{Caller, MountCore};
 use crate::procfs::capabilities::FileRights;
-use crate::tree::{Attributes, Ino, Kind};
+use crate::tree::{Attributes, Ino, Kind, NOBODY, Tree};
 use std::ops::Range;
 
 /// One bit of a mode.
@@ -14,7 +16,43 @@ pub(in crate::mount) enum Access {
     Search = 0o1,
 }
 
+/// Returns an inode's attributes for the kernel. That checks the mode before it asks the mount, and
+/// must let the named readers of a stream through to [`MountCore::may_read_streams`].
+pub(in crate::mount) fn shown_attributes(tree: &Tree, ino: Ino) -> Option<Attributes> {
+    let file = tree.attributes(ino)?;
+    let has_readers = file.kind == Kind::Stream
+        && tree.directory_of(ino).is_some_and(|node| !named_readers(tree, node).is_empty());
+
+    Some(if has_readers { Attributes { mode: file.mode | 0o444, ..file } } else { file })
+}
+
 impl MountCore {
+    /// Returns whether the caller may read the streams of the node whose `backup` is `file`. The
+    /// mode has no say in that. May block to look up names.
+    pub(in crate::mount) fn may_read_streams(&self, caller: Caller, file: &Attributes) -> bool {
+        let is_squashed = self.cluster.squashes(caller.uid);
+        let uid = if is_squashed { NOBODY } else { caller.uid };
+        let owner = self.view.effective(*file).uid;
+        let overrides = |rights: FileRights| rights.reads.iter().any(|it| it.contains(&owner));
+        if is_operator(uid)
+            || uid == owner
+            || !is_squashed && FileRights::of(caller.pid, uid).is_some_and(overrides)
+        {
+            return true;
+        }
+
+        let tree = self.cluster.tree();
+        let readers = tree.directory_of(file.ino).map(|node| named_readers(&tree, node));
+        drop(tree);
+
+        let groups = self.credentials(caller).groups;
+        readers.unwrap_or_default().iter().any(|reader| match reader {
+            Reader::Everyone => true,
+            Reader::User(name) => uid_of(name) == Ok(uid),
+            Reader::Group(name) => gid_of(name).is_ok_and(|gid| groups.contains(&gid)),
+        })
+    }
+
     /// Returns whether the caller has this access to an inode, as the mount shows it. An owner has:
     /// it could change the mode. Call it while the caller waits, and without holding the tree.
     pub(in crate::mount) fn grants(&self, caller: Caller, file: &Attributes, to: Access) -> bool {

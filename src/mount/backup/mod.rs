@@ -42,6 +42,7 @@ pub(crate) mod snapshots;
 pub(crate) mod spool;
 pub(crate) mod stream;
 
+use crate::backup_api::readers::READERS;
 use crate::backup_api::streams::ORDERS;
 use crate::tree::{Ino, Kind, Tree};
 
@@ -60,7 +61,7 @@ pub(super) fn is_backup_name(tree: &Tree, parent: Ino, name: &[u8]) -> bool {
 /// Returns whether an entry is *loose*: it is in a node's directory, and means nothing to keepfs.
 /// Such a file can have any size, and can be renamed onto `backup`.
 pub(super) fn is_loose_name(tree: &Tree, parent: Ino, name: &[u8]) -> bool {
-    const OWN: [&str; 6] = ["backup", "host", "paused", "snapshots", "status", "strategy"];
+    const OWN: [&str; 7] = ["backup", "host", "paused", READERS, "snapshots", "status", "strategy"];
 
     tree.parent(parent) == Some(Ino::BACKUP_NODE)
         && !OWN.iter().chain(&ORDERS).any(|own| own.as_bytes() == name)

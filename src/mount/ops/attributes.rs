@@ -2,6 +2,7 @@
 
 use super::atomic::Occasion;
 use crate::cluster::{Answer, Failure};
+use crate::mount::backup::access::shown_attributes;
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::grant::Access;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
@@ -71,7 +72,7 @@ impl Mount {
         }
         self.core.handles.note_getattr(ino, caller.pid);
         let _reply_lock = self.core.lock_replies();
-        let attributes = self.core.cluster.tree().attributes(ino);
+        let attributes = shown_attributes(&self.core.cluster.tree(), ino);
         let attributes = attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino));
         // ESTALE rather than ENOENT, so that the kernel resolves the path again.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
@@ -110,9 +111,10 @@ impl Mount {
         }
         if current.kind == Kind::Stream
             && (self.is_open_for_writing_by(caller, ino)
-                || Trait::Replacer.applies_to_thread(caller.pid))
+                || Trait::Copier.applies_to_thread(caller.pid))
         {
-            // `cp -p` and `install` set a mode and owner, which would expose all earlier snapshots.
+            // A copy brings its source's owner and mode. They would let others read all earlier
+            // snapshots, or add new ones.
             args.mode = args.mode.map(|mode| mode & current.mode);
             (args.uid, args.gid) = (None, None);
         }
@@ -401,7 +403,7 @@ impl Mount {
 
     pub(in crate::mount) fn reply_attributes(&self, ino: Ino, reply: ReplyAttr) {
         let _reply_lock = self.core.lock_replies();
-        let attributes = self.core.cluster.tree().attributes(ino);
+        let attributes = shown_attributes(&self.core.cluster.tree(), ino);
         match attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino)) {
             Some(attributes) => reply.attr(&self.core.attr_ttl(ino), &self.core.attr(&attributes)),
             None => reply.error(Errno::ESTALE),

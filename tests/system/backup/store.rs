@@ -42,7 +42,7 @@ fn an_outsider_is_told_so_until_it_is_trusted() {
 
 /// B22.
 #[test]
-fn dumps_are_private_and_the_doctor_names_those_that_are_not() {
+fn dumps_are_created_with_private_modes() {
     let Some(runs) = BackupFixture::single_replica() else { return };
     let modes = runs.sh(&format!(
         "umask 0; mkdir $a$n.run $a$n.file; $k file create $a$n.file/backup secret >&2
@@ -53,14 +53,4 @@ fn dumps_are_private_and_the_doctor_names_those_that_are_not() {
               $a$n.file/backup | xargs"
     ));
     assert_eq!(modes, "600 400 600 400 600 600");
-
-    let remedies = r#"($k doctor --at $a --json || :) |
-        jq -r '.findings[] | select(.about == "backup access").do'"#;
-    runs.sh(r#"umask 022; mkdir "$a$n's copy"; mkdir -m 700 $a$n.closed
-        echo text > "$a$n's copy/backup"; echo text > $a$n.closed/backup"#);
-    let remedy = runs.sh(remedies);
-    assert!(remedy.contains("s copy/backup") && remedy.lines().count() == 1, "{remedy}");
-
-    runs.sh(&remedy);
-    assert_eq!(runs.sh(remedies), "");
 }

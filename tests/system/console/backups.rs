@@ -231,7 +231,9 @@ fn viewers_and_observers_read_no_more_than_through_a_mount() {
     sh(&cluster, "setfattr -n user.keepfs.root_squash -v 1 $a");
     let remote_status = || download(&remote, "db", &dump, None).status;
     assert_eq!((remote_status(), run(&remote, "db", "full").status), (403, 403));
-    sh(&cluster, "chmod 644 $n/db/backup");
+    sh(&cluster, "chmod 644 $n/db/backup; echo user:1001 > $n/db/readers");
+    assert_eq!(download(&viewer, "db", &dump, None).status, 403);
+    sh(&cluster, "echo '*' > $n/db/readers");
     assert_eq!(download(&viewer, "db", &dump, None).text(), "dump\n");
     assert_eq!(remote_status(), 403, "a squashed observer reads no other host's stream");
 

@@ -29,8 +29,6 @@ works_after 'keepfs backup hold' 's/$/ "$first"/' keepfs backup forget "$first"
 
 never keepfs backup ls "$name:/nothing" 2>check.log
 apply 'keepfs backup list'
-chmod o+r "$node/backup"
-follow_advice "$work/o" 'chmod o-r'
 
 : a deleted node
 mkdir src

@@ -10,17 +10,19 @@ mod listing_cache;
 
 use super::reader::{INDEX_AGE, OpenStream, Source};
 use crate::backup::Backup;
-use crate::backup::catalog::Catalog;
+use crate::backup::catalog::{Catalog, text_files};
 use crate::backup::engine::{Engine, FILES, SnapshotReader};
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::StoredEntry;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repositories;
+use crate::backup::strategy::task::Task;
 use crate::backup_api::snapshots::{
     DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
 use crate::backup_api::streams::StreamSource;
 use crate::error::Error;
+use crate::tree::Tree;
 pub(crate) use entry::file_type;
 use file_reader::SnapshotFileReader;
 pub(crate) use listing_cache::ListingCache;
@@ -209,6 +211,10 @@ impl SnapshotStore for Backup {
         describe(manifest)
     }
 
+    fn dump_tasks(&self, tree: &Tree, node: &str) -> Vec<String> {
+        dump_tasks(tree, node)
+    }
+
     fn listed(&self, snapshot: &Snapshot, directory: Option<&DirectoryId>) -> Option<Listing> {
         self.browser.cache.listings.get(snapshot, directory)
     }
@@ -260,10 +266,23 @@ pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
         name: manifest.directory_name(),
         is_complete: manifest.is_whole() && !manifest.is_outsider(),
         stream: manifest.has_stream().then_some(manifest.bytes),
+        dump: manifest.is_one_file().then(|| manifest.strategy.clone()),
         has_files: manifest.has_files(),
         is_directory: manifest.directory,
         aside: manifest.whole_directory.as_ref().and_then(|it| it.aside).map(|FileId(id)| id),
     })
+}
+
+/// See [`SnapshotStore::dump_tasks`].
+pub(crate) fn dump_tasks(tree: &Tree, node: &str) -> Vec<String> {
+    let file = tree.at_path(format!("/backup/node/{node}/strategy").as_bytes());
+    let text = file.and_then(|it| text_files::content(tree, it).ok()).unwrap_or_default();
+    producers(&text_files::tasks(tree, &text))
+}
+
+/// Returns the ids of the tasks that make dumps.
+pub(crate) fn producers(tasks: &[Task]) -> Vec<String> {
+    tasks.iter().filter(|task| task.strategy.command.is_some()).map(Task::id).collect()
 }
 
 /// Logs a read error and converts it to an errno.

@@ -4,13 +4,13 @@ use super::files::{BackupDir, Node};
 use crate::backup::catalog::SNAPSHOTS;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::stored_text::CLUSTER_KEY;
-use crate::tree::{Attributes, Ino};
+use crate::backup_api::readers::{admits_others, is_operator, named_readers};
+use crate::tree::Ino;
 use memchr::memmem;
-use rustix::process::{getegid, geteuid};
 
 impl BackupDir {
     /// Returns whether one of the node's streams has the cluster key, and a user other than root
-    /// and the daemon's can read it. The mode of `backup` applies to all streams.
+    /// and the daemon's can read it.
     pub(crate) fn exposes_key(&self, node: &Node) -> bool {
         if !self.has_shared_streams(node) {
             return false;
@@ -33,15 +33,8 @@ impl BackupDir {
 
         let directories = [Ino::ROOT, Ino::BACKUP, Ino::BACKUP_NODE, node.directory];
         let mut directories = directories.into_iter().filter_map(|ino| tree.attributes(ino));
-        admits_others(&file, 0o4) && directories.all(|it| admits_others(&it, 0o1))
+        let has_readers =
+            !is_operator(file.uid) || !named_readers(&tree, node.directory).is_empty();
+        has_readers && directories.all(|it| admits_others(&it, 0o1))
     }
-}
-
-/// Returns whether a user other than root and the daemon's has the permission `bit`, or can give it
-/// to itself.
-fn admits_others(entry: &Attributes, bit: u32) -> bool {
-    let has_other_owner = ![0, geteuid().as_raw()].contains(&entry.uid);
-    let has_other_group = ![0, getegid().as_raw()].contains(&entry.gid);
-
-    entry.mode & bit != 0 || has_other_group && entry.mode & (bit << 3) != 0 || has_other_owner
 }

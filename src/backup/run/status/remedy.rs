@@ -77,8 +77,8 @@ impl Remedy {
             }
             Remedy::Prune => format!("correct the cause, and run `keepfs backup prune {node}`"),
             Remedy::ProtectKey => format!(
-                "give {directory}/backup in the tree the owner root and the mode 600, and then \
-                 replace the key with `keepfs key rotate`"
+                "in the tree, give {directory}/backup the owner root and remove `readers` \
+                 beside it, and then replace the key with `keepfs key rotate`"
             ),
             Remedy::MakeRecoveryKey => format!(
                 "on its host, run `keepfs backup key recovery-key {node}`, and store the result"

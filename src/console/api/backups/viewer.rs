@@ -3,6 +3,7 @@
 //! Viewers also get no commands, and none of the messages that may quote one or its output.
 
 use crate::backup_api::backups::{NodeReport, SnapshotReport};
+use crate::backup_api::readers::{Reader, named_readers};
 use crate::console::access::is_public;
 use crate::tree::{Ino, Kind, Tree};
 
@@ -29,10 +30,11 @@ impl<'a> PublicNode<'a> {
         self.tree.lookup(self.directory, name.as_bytes()).ok()
     }
 
-    /// Returns whether every user may read the node's streams, which have the mode of `backup`.
+    /// Returns whether every user may read the node's streams.
     pub fn has_public_streams(&self) -> bool {
         let backup = self.entry("backup").and_then(|ino| self.tree.attributes(ino));
-        backup.is_some_and(|it| it.kind == Kind::Stream && is_public(self.tree, it.ino))
+        backup.is_some_and(|it| it.kind == Kind::Stream)
+            && named_readers(self.tree, self.directory).contains(&Reader::Everyone)
     }
 
     pub fn redact(&self, report: &mut NodeReport, are_shared_public: bool) {

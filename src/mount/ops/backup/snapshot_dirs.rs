@@ -3,6 +3,8 @@
 //!
 //! They are synthesized from the manifests in the tree, without access to the repository.
 
+use crate::backup_api::dumps;
+use crate::backup_api::readers::named_readers;
 use crate::backup_api::snapshots::{Snapshot, SnapshotSummary, in_order, manifest_name};
 use crate::mount::backup::snapshots::{LATEST, Part, Snapshots, number, part};
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
@@ -27,9 +29,10 @@ pub(crate) struct SnapshotInfo {
     attributes: Attributes,
     /// The node's `snapshots/` directory.
     parent: Ino,
-    /// The attributes of the node's `backup` file, which also govern access to this snapshot's
-    /// stream.
-    stream: Option<Attributes>,
+    /// The node's `backup`, if that is a file. Its readers may read this snapshot's stream. Those
+    /// of a `backup` directory may not read all of its former contents.
+    pub stream: Option<Attributes>,
+    has_readers: bool,
 }
 
 impl Snapshots {
@@ -45,10 +48,19 @@ impl Snapshots {
         let to_string = |name: &[u8]| String::from_utf8(name.to_vec()).ok();
         let of = Snapshot { node: to_string(tree.place(node)?.1)?, manifest: to_string(name)? };
         let stream = tree.lookup(node, b"backup").ok().and_then(|ino| tree.attributes(ino));
+        let stream = stream.filter(|backup| backup.kind == Kind::Stream);
+        let has_readers = stream.is_some() && !named_readers(&tree, node).is_empty();
         let text = tree.read(manifest, 0, attributes.size as usize).ok()?;
         drop(tree);
         let description = self.describe(manifest, attributes.mzxid, &text)?;
-        Some(SnapshotInfo { of: Arc::new(of), description, attributes, parent, stream })
+        Some(SnapshotInfo {
+            of: Arc::new(of),
+            description,
+            attributes,
+            parent,
+            stream,
+            has_readers,
+        })
     }
 
     /// Returns whether the directory holds manifests that are presented as snapshot directories.
@@ -80,11 +92,21 @@ impl Snapshots {
         is_match.then(|| self.part_attr(manifest, &info, Part::Directory))
     }
 
-    /// Returns the newest complete snapshot and the inode of its manifest.
+    /// Returns the newest complete snapshot and the inode of its manifest, or `None` if that is one
+    /// of several dumps.
     fn latest_snapshot(&self, directory: Ino) -> Option<(Ino, SnapshotInfo)> {
         let newest_first = in_order(&self.core.cluster.tree(), directory).into_iter().rev();
-        let mut snapshots = newest_first.filter_map(|(ino, _)| Some((ino, self.snapshot(ino)?)));
-        snapshots.find(|(_, shown)| shown.description.is_complete)
+        let snapshots = newest_first.filter_map(|(ino, _)| Some((ino, self.snapshot(ino)?)));
+        let mut complete = snapshots.filter(|(_, shown)| shown.description.is_complete);
+        let (manifest, latest) = complete.next()?;
+        let Some(producer) = latest.description.dump.clone() else {
+            return Some((manifest, latest));
+        };
+
+        let tasks = self.store.as_ref()?.dump_tasks(&self.core.cluster.tree(), &latest.of.node);
+        let earlier = complete.filter_map(|(_, it)| it.description.dump.clone());
+        let stored = std::iter::once(producer).chain(earlier);
+        (!dumps::are_several(stored, &tasks)).then_some((manifest, latest))
     }
 
     /// Returns the attributes of a part of a snapshot, or `None` if the snapshot is deleted.
@@ -116,13 +138,11 @@ impl Snapshots {
             }
             Part::Stream => {
                 let size = info.description.stream.unwrap_or_default();
-                // The mode of a `backup` directory says nothing about who may read its former
-                // contents.
-                let owner = info.stream.filter(|backup| backup.kind == Kind::Stream);
-                let owner = owner.map(|stream| self.core.view.effective(stream));
-                let private = (0o400, geteuid().as_raw(), getegid().as_raw());
-                let (mode, uid, gid) =
-                    owner.map_or(private, |it| (it.mode & 0o444, it.uid, it.gid));
+                let owner = info.stream.map(|stream| self.core.view.effective(stream));
+                let daemon = (geteuid().as_raw(), getegid().as_raw());
+                let (uid, gid) = owner.map_or(daemon, |it| (it.uid, it.gid));
+                // OPEN decides about the named readers.
+                let mode = if info.has_readers { 0o444 } else { 0o400 };
                 attr::file_attr(&Attributes { mode, uid, gid, size, stored: size, ..base })
             }
             Part::Latest => {

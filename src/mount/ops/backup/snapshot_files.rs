@@ -3,6 +3,7 @@
 //! A directory that is not in memory may have to be loaded from a slow disk or another replica.
 //! That happens on a thread pool, and a caller that is killed meanwhile is answered at once.
 
+use super::snapshot_dirs::SnapshotInfo;
 use crate::backup_api::snapshots::{Listing, SnapshotEntry, SnapshotStore};
 use crate::backup_api::streams::StreamSource;
 use crate::cluster::READ_LEASE;
@@ -252,13 +253,19 @@ impl Snapshots {
         opened: impl FnOnce(&Arc<Snapshots>, Result<SnapshotFile, Errno>) + Send + 'static,
     ) {
         if let Some((manifest, part)) = part(ino) {
-            let Some(snapshot) = self.snapshot(manifest).map(|info| info.of) else {
+            let Some(SnapshotInfo { of: snapshot, stream, .. }) = self.snapshot(manifest) else {
                 return opened(self, Err(Errno::ESTALE));
             };
             if part != Part::Stream {
                 return opened(self, Err(Errno::EISDIR));
             }
+            // Root's OPEN was checked already, as was the descriptor of an earlier daemon.
+            let guarded = stream.filter(|_| caller.uid != 0);
+            let core = Arc::clone(&self.core);
             let open = move |store: &dyn SnapshotStore| {
+                if guarded.is_some_and(|it| !core.may_read_streams(caller, &it)) {
+                    return Err(rustix::io::Errno::ACCESS.into());
+                }
                 let source: Arc<dyn StreamSource> = Arc::from(store.open_stream(&snapshot)?);
                 Ok(SnapshotFile { size: source.size(), source: Some(source), holes: Vec::new() })
             };

@@ -11,7 +11,6 @@ use crate::mount::backup::node_name;
 use crate::mount::backup::stream::OpenStream;
 use crate::mount::backup::stream::open_writers::Candidates;
 use crate::mount::backup::stream::writer::{Seeking, USE_A_FILE, Writer};
-use crate::mount::handles::grant::Access;
 use crate::mount::handles::reply::OpenReply;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::kernel::write_reply::WriteReply;
@@ -87,17 +86,20 @@ impl Streams {
         let this = Arc::clone(self);
         spawn_worker("keepfs-open", move || {
             let creates = reply.is_create();
+            let newest = || match this.core.may_read_streams(caller, &attributes) {
+                true => open_newest(&*store, &name),
+                false => Err(rustix::io::Errno::ACCESS.into()),
+            };
             let opened = match this.read_write.purpose(caller, attributes.ino, flags, creates) {
                 // The kernel checks no permission on a file that it takes for new.
                 Purpose::Read if creates => Ok(OpenStream::Reading(None)),
-                Purpose::Read => open_newest(&*store, &name).map(OpenStream::Reading),
+                Purpose::Read => newest().map(OpenStream::Reading),
                 Purpose::Write => this.begin(caller, attributes.ino, name),
                 Purpose::Update => {
                     return reply.error(reject_unsupported(&name, READING_BACK, USE_A_FILE));
                 }
                 Purpose::Unknown => {
-                    let newest = open_newest(&*store, &name);
-                    Ok(OpenStream::Undecided(newest.map_err(|error| errno::of_error(&error))))
+                    Ok(OpenStream::Undecided(newest().map_err(|error| errno::of_error(&error))))
                 }
             };
             match opened {
@@ -380,8 +382,8 @@ impl Streams {
     }
 }
 
-/// Aborts a stream whose file another user has replaced, if that user could not have read it. Its
-/// snapshot would belong to the new file, and be readable through it.
+/// Aborts a stream whose file another user has replaced. Its snapshot would belong to the new file,
+/// whose owner could read it.
 fn abort_if_displaced(core: &MountCore, writer: &Writer) {
     let Some(ino) = writer.file() else { return };
     let node = writer.node();
@@ -393,10 +395,7 @@ fn abort_if_displaced(core: &MountCore, writer: &Writer) {
     drop(tree);
 
     let Some(current) = current.filter(|it| it.uid != 0) else { return };
-    let reveals = |own: Attributes| {
-        own.uid != current.uid && Access::of(&own).gains_readers_in(Access::of(&current))
-    };
-    if own.is_none_or(reveals) {
+    if own.is_none_or(|own| own.uid != current.uid) {
         writer.abort("another user has replaced its `backup`", libc::EIO);
     }
 }

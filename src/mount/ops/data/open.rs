@@ -71,7 +71,9 @@ impl Mount {
         if writable && !writes_only && self.would_map_unprotected(caller, ino, session) {
             return reply.error(Errno::EIO);
         }
-        if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, !writes_only, writable) {
+        // The mode of a stream governs only writing.
+        let reads = !writes_only && attributes.is_none_or(|it| it.kind != Kind::Stream);
+        if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, reads, writable) {
             return reply.error(Errno::EACCES);
         }
         match (action, attributes) {

@@ -8,6 +8,7 @@ is_exposed() { problem 2 "$1: other users can read the cluster key"; }
 "$here/../../../examples/backup.sh" "$work/o" "$work/etc"
 never as 1000 cat "$nodes/$(hostname)/backup"
 mkdir $nodes/open
+echo '*' >$nodes/open/readers
 tar c etc/f >$nodes/open/backup
 is_fine
 
@@ -15,9 +16,9 @@ is_fine
 tar c etc >$nodes/open/backup
 tar c etc/f >$nodes/open/backup
 is_exposed open
-chmod 640 $nodes/open/backup
+rm $nodes/open/readers
 is_fine
-chgrp 500 $nodes/open/backup
+chown 1000 $nodes/open/backup
 is_exposed open
 chmod 700 $nodes/open
 is_fine
@@ -28,5 +29,5 @@ backup store small <etc/f
 never backup store small <key
 backup accept small
 is_fine
-chmod 644 $nodes/small/backup
+echo group:500 >$nodes/small/readers
 is_exposed small

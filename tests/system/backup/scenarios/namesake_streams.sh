@@ -35,6 +35,6 @@ equal "$(kept single)" 1
 
 # Under root squashing, a host still reads its own stream after another has taken its name.
 machine owner db1.north.test --backups
-chmod 644 $nodes/single/backup
+echo '*' >$nodes/single/readers
 setfattr -n user.keepfs.root_squash -v 1 o
 soon on new grep new new/backup/node/single/backup

@@ -43,7 +43,7 @@ fails_with 'cross-device' ln $d/outer/secret $d/backup/secret
 rmdir $d/backup
 fails_with 'not permitted' ln $d/outer/secret $d/backup
 
-# The stream keeps its mode, which also covers the earlier snapshots.
+# The stream keeps its mode.
 chmod 640 $n/backup
 make 0:0 600; stored env
 equal "$(stat -c %a $n/backup)" 640
@@ -76,6 +76,7 @@ setfattr -n user.keepfs.root_squash -v 1 o
 soon not cat $n/x
 refused env
 chmod 644 $nodes/n/x
+echo user:65534 >$nodes/n/readers
 soon cat $n/x
 stored env
 setfattr -n user.keepfs.root_squash -v 0 o
