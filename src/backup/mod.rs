@@ -299,6 +299,11 @@ impl Backup {
         }
     }
 
+    /// See [`run::Runs::tick`].
+    pub(crate) fn await_scheduler(&self) -> Result<(), Error> {
+        self.runs.iter().try_for_each(|runs| runs.tick())
+    }
+
     /// Holds a recovered node, if there is a scheduler to report and end that.
     fn hold_writers(&self, catalog: &catalog::TreeCatalog, node: &str) -> Result<(), Error> {
         self.runs.as_ref().map_or(Ok(()), |_| run::status::pause::hold_writers(catalog, node))

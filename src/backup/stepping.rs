@@ -73,8 +73,7 @@ impl Backup {
         self.catalog.now()?;
         self.run_rounds(Duration::ZERO)?;
 
-        self.runs.iter().for_each(|runs| runs.tick());
-        Ok(())
+        self.await_scheduler()
     }
 
     /// Waits for the running rounds to end. No round starts until the result is dropped.

@@ -282,6 +282,11 @@ pub fn host(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 /// Pauses or resumes a node, and returns whether that changed its state.
 pub fn pause(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let PauseArguments { host, paused } = request.arguments()?;
+
+    // The scheduler of a recovered replica holds each node at its first visit.
+    if !paused {
+        request.backup.await_scheduler()?;
+    }
     to_json(set_paused(request.writer(), &host, paused)?)
 }
 

@@ -188,12 +188,14 @@ impl Runs {
         })
     }
 
-    /// Waits until the scheduler has handled all earlier messages, and has ticked.
-    #[cfg(feature = "testing")]
-    pub(super) fn tick(&self) {
+    /// Waits until the scheduler has seen all that is committed, and has visited each node.
+    pub(super) fn tick(&self) -> Result<(), Error> {
+        self.backup_dir.catch_up()?;
+
         let (done, ticked) = unbounded();
         let _ = self.sender.send(Message::Tick(done));
         let _ = ticked.recv();
+        Ok(())
     }
 
     /// Starts the `after` hooks that an earlier process has left. Local runs wait for them.

@@ -97,8 +97,7 @@ pub enum Message {
         rejection: Option<Rejection>,
         done: StreamDone<()>,
     },
-    /// A test waits for a tick.
-    #[cfg(feature = "testing")]
+    /// A caller that has passed a barrier waits for a visit of all nodes.
     Tick(Sender<()>),
     Stop,
 }
@@ -250,8 +249,8 @@ impl Scheduler {
         match message {
             Message::Stop => {}
             Message::Changed(concern) => drop(self.touched.insert(concern)),
-            #[cfg(feature = "testing")]
             Message::Tick(done) => {
+                self.has_caught_up = true;
                 self.touched.insert(Concern::Everything);
                 self.tick();
                 let _ = done.send(());
