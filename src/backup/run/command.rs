@@ -3,6 +3,8 @@
 //! The output is stored like a stream written to `backup`, but becomes a snapshot only if the
 //! command exits successfully.
 
+mod stderr_excerpt;
+
 use super::outcome::TaskOutcome;
 use super::progress::RunProgress;
 use crate::backup::catalog::Catalog;
@@ -19,18 +21,15 @@ use crate::backup::shell::{
 use crate::backup::strategy::task::Task;
 use crate::backup_api::streams::{StoredStream, describe_failure, wait};
 use crate::error::Error;
-use crate::util::threads;
-use crossbeam_channel::{Receiver, bounded};
 use rustix::event::PollFlags;
 use std::io::{ErrorKind, Read};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+use stderr_excerpt::StderrExcerpt;
 
 /// The size of each read from the command's output, in bytes.
 const READ_BYTES: usize = 128 << 10;
-/// How much of the end of standard error is kept, in bytes.
-const STDERR_TAIL_BYTES: usize = 2000;
 
 /// A function that takes the next part of a command's output.
 pub type Output<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<(), Error>;
@@ -104,11 +103,11 @@ pub fn produce(
     sink: Output<'_>,
 ) -> Result<(), Error> {
     let mut child = priority::in_background(|| start(node, command))?;
-    let stderr_tail = capture_stderr(&mut child);
+    let errors = StderrExcerpt::capture(&mut child);
     let status = copy_output(&mut child, sink, tally)
         .and_then(|()| wait_for_exit(&mut child, tally, Duration::ZERO))
         .inspect_err(|_| kill(&mut child))?;
-    if status.success() { Ok(()) } else { Err(failure(command, status, &stderr_tail)) }
+    if status.success() { Ok(()) } else { Err(failure(command, status, &errors)) }
 }
 
 /// Runs a hook with the given environment variables. Kills it after `limit`, or `stop_grace` after
@@ -124,12 +123,12 @@ pub fn hook(
     let mut shell = shell(node, command);
     shell.envs(env.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = shell.spawn().map_err(Error::file("run", command))?;
-    let stderr_tail = capture_stderr(&mut child);
+    let errors = StderrExcerpt::capture(&mut child);
     match wait_with_timeout(&mut child, tally, stop_grace, limit)
         .inspect_err(|_| kill(&mut child))?
     {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(failure(command, status, &stderr_tail)),
+        Some(status) => Err(failure(command, status, &errors)),
         None => {
             kill(&mut child);
             Err(Error::Backup(format!("`{command}` {}", timed_out(limit.unwrap_or_default()))))
@@ -137,11 +136,9 @@ pub fn hook(
     }
 }
 
-/// Builds the error for a failed command from its exit status and its last line of standard error.
-fn failure(command: &str, status: ExitStatus, stderr_tail: &Receiver<String>) -> Error {
-    // The command's own children may keep standard error open indefinitely.
-    let message = stderr_tail.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
-    let message = message.trim().lines().last().unwrap_or_default();
+/// Builds the error for a failed command from its exit status and its standard error.
+fn failure(command: &str, status: ExitStatus, errors: &StderrExcerpt) -> Error {
+    let message = errors.text();
     let separator = if message.is_empty() { "" } else { ": " };
     Error::Backup(format!("`{command}` {}{separator}{message}", describe_failure(status)))
 }
@@ -167,26 +164,4 @@ fn copy_output(child: &mut Child, sink: Output<'_>, tally: &ProgressTracker) -> 
         buffer.truncate(length);
         sink(buffer)?;
     }
-}
-
-/// Drains standard error on a background thread. The receiver gets its last `STDERR_TAIL_BYTES` at
-/// end of file.
-fn capture_stderr(child: &mut Child) -> Receiver<String> {
-    let (sender, receiver) = bounded(1);
-    let Some(mut errors) = child.stderr.take() else { return receiver };
-    let drain = move || {
-        let (mut tail, mut buffer) = (Vec::new(), [0; 4096]);
-        while let Ok(length) = errors.read(&mut buffer)
-            && length > 0
-        {
-            tail.extend_from_slice(&buffer[..length]);
-            let surplus = tail.len().saturating_sub(STDERR_TAIL_BYTES);
-            tail.drain(..surplus);
-        }
-        let _ = sender.send(String::from_utf8_lossy(&tail).into_owned());
-    };
-    if let Err(error) = threads::detach("backup stderr", drain) {
-        log::warn!("{error}");
-    }
-    receiver
 }

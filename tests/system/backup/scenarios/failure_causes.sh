@@ -1,0 +1,54 @@
+# A failure names its cause, and a fence keeps out the streams of hosts without its lock.
+. "$here/../backup/scenarios/common.sh"
+
+: the error of a dump outlasts the lines after it
+printf '#!/bin/sh\n{ echo "permission denied"; seq 5000; echo last; } >&2; exit 1\n' >bin/app-dump
+chmod +x bin/app-dump
+node app "full command=$work/bin/app-dump"
+never backup run app
+soon prints 'permission denied' backup status app --verbose
+prints '5000 last' backup status app --verbose
+
+: store reports why it has given up
+mkdir $nodes/db
+keepfs role $nodes/db --trust h
+store() { keepfs backup store db --at "$1" -- "${@:2}"; }
+store h echo first
+never store h sh -c 'exit 3'
+soon prints 'exit code 3' backup status db --verbose
+never store h true
+soon prints 'the input is empty' backup status db --verbose
+
+: only the holder of the lock stores
+mkdir o/lock/db
+keepfs role $nodes/db/backup --fence o/lock/db
+keepfs lock h/lock/db -- keepfs backup store db --at h -- echo primary
+soon prints 'health = ok' backup status db --verbose
+fails_with 'lacks its lock' store o echo standby
+fails_with 'No locks' sh -c "echo standby >$nodes/db/backup"
+echo standby >$nodes/db/new
+fails_with 'No locks' mv $nodes/db/new $nodes/db/backup
+equal "$(health db)" ok
+
+: a stream ends with its lock
+touch o/guard
+keepfs role $nodes/db/backup --no-fence
+keepfs role $nodes/db/backup --fence o/guard
+exec 8>>h/guard
+flock 8
+exec 7>h/backup/node/db/backup
+echo half >&7
+flock -u 8
+never echo rest >&7
+exec 7>&- 8>&-
+soon prints 'a fence has refused it' backup status db --verbose
+equal "$(backup restore db -)" primary
+
+: no fence keeps keepfs from recording that
+for directory in o/backup $nodes $nodes/db; do
+    fails_with 'fence that' keepfs role $directory --fence o/guard
+    fails_with 'not permitted' setfattr -n user.keepfs.fence -v /guard $directory
+done
+keepfs role o --fence o/guard
+fails_with 'a fence covers' backup status db --verbose
+keepfs role o --no-fence
