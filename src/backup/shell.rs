@@ -43,8 +43,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 
 /// Returns a `Command` that runs `command` in bash, or else `sh`, with no standard input.
 pub fn shell(node: &str, command: &str) -> Command {
-    let shell = ["/bin/bash", "/usr/bin/bash"].into_iter().find(|shell| Path::new(shell).exists());
-    let mut shell = Command::new(shell.unwrap_or("/bin/sh"));
+    let bash = ["/bin/bash", "/usr/bin/bash"].into_iter().find(|it| Path::new(it).exists());
+    let mut shell = Command::new(bash.unwrap_or("/bin/sh"));
     for (name, _) in std::env::vars_os() {
         let upper = name.to_string_lossy().to_ascii_uppercase();
         if PRIVATE_VARIABLES.iter().any(|prefix| upper.starts_with(prefix)) {
@@ -65,6 +65,7 @@ pub fn shell(node: &str, command: &str) -> Command {
 /// Sets the variables that cron gives a job, where the daemon lacks them. systemd gives a service
 /// of root no `HOME`, in which many programs look for their passwords.
 fn add_cron_variables(command: &mut Command) {
+    let shell = command.get_program().to_owned();
     let mut set_if_missing = |name: &str, value: OsString| {
         if std::env::var_os(name).is_none_or(|own| own.is_empty()) {
             command.env(name, value);
@@ -72,7 +73,7 @@ fn add_cron_variables(command: &mut Command) {
     };
 
     set_if_missing("PATH", DEFAULT_PATH.into());
-    set_if_missing("SHELL", "/bin/sh".into());
+    set_if_missing("SHELL", shell);
 
     // A container's user need not be in the database.
     if let Ok(Some(user)) = User::from_uid(geteuid()) {

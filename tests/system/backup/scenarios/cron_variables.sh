@@ -17,6 +17,6 @@ show='printenv HOME LOGNAME USER SHELL PATH'
 node job "full command='$show' before='$show >$work/hook'"
 
 relaunch_with
-sees "$home root root /bin/sh /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-relaunch_with HOME=/srv LOGNAME=a USER=b SHELL=/bin/bash PATH=/usr/bin
-sees '/srv a b /bin/bash /usr/bin'
+sees "$home root root /bin/bash /usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+relaunch_with HOME=/srv LOGNAME=a USER=b SHELL=/bin/sh PATH=/usr/bin
+sees '/srv a b /bin/sh /usr/bin'
