@@ -336,31 +336,30 @@ impl Drop for WriteGuard<'_> {
 }
 
 /// Selects the tasks that a request names: those called `word`, or, if `word` is a kind, all tasks
-/// with their kind overridden. [`ALL_TASKS`] is the kind `auto`, even if a task has that name.
+/// with their kind overridden. [`ALL_TASKS`] selects all, each with its own kind.
 pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
     let by_name: Vec<Task> = tasks.iter().filter(|task| task.name == word).cloned().collect();
     if !by_name.is_empty() {
         return Ok(by_name);
     }
 
-    let word = if word == ALL_TASKS { Kind::Auto.name() } else { word };
-    let Some(kind) = Kind::named(word) else {
+    let kind = Kind::named(word);
+    if kind.is_none() && word != ALL_TASKS {
         let names: Vec<_> = tasks.iter().map(|task| task.name.as_str()).collect();
         let word = word.escape_debug();
         return Err(format!(
             "this node has no strategy {word}; its strategies are: {}",
             names.join(", ")
         ));
-    };
+    }
     if tasks.is_empty() {
         return Err("the node's `strategy` has no valid task; correct what `keepfs backup check` \
                     reports, or add a line such as `full path=/srv`"
             .into());
     }
+
     let of_kind = |mut task: Task| {
-        if task.name != word {
-            task.strategy.kind = kind;
-        }
+        task.strategy.kind = kind.unwrap_or(task.strategy.kind);
         task
     };
     Ok(tasks.into_iter().map(of_kind).collect())

@@ -50,7 +50,7 @@ impl RunRequest {
 
     /// Returns the request as a report names it.
     pub fn trigger(&self) -> String {
-        format!("{}, at {}", self.what, self.by)
+        format!("{}, at {}", self.selector(), self.by)
     }
 }
 
@@ -100,7 +100,6 @@ impl PendingRequests {
     fn post(&self, node: &Node, file: &str, what: &str) -> Result<Ino, Error> {
         let by = self.me.clone();
         let all_tasks = file == RUN && what == ALL_TASKS;
-        let what = if all_tasks { Kind::Auto.name() } else { what };
 
         if what != CANCEL {
             let now = timestamp(Timestamp::now());
@@ -110,6 +109,7 @@ impl PendingRequests {
             self.backup_dir.replace_inode(node.directory, file, text.as_bytes())?;
         }
 
+        let what = if all_tasks { Kind::Auto.name() } else { what };
         let (node, file, what) = (node.name.clone(), file.to_owned(), what.to_owned());
         let request = RunRequest { node, file, what, all_tasks, by, answer: None };
         self.backup_dir

@@ -16,6 +16,14 @@ equal "$(count web)" 6
 backup run web full
 equal "$(count web)" 8
 
+# Each task keeps its kind, unless the request names one.
+node whole "full path=$work/srv"
+node light "auto path=$work/srv"
+for _ in 1 2; do backup run whole; backup run light; done >/dev/null
+backup run whole increment
+equal "$(backup list whole --json | jq -r '.[].kind' | xargs)" 'full full increment'
+equal "$(backup list light --json | jq -r '.[].kind' | xargs)" 'full increment'
+
 # A request that starts nothing does not print the last run's `ok`.
 fails_with 'name is empty' backup run web ''
 fails_with 'no run to cancel' backup run web cancel
