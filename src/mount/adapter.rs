@@ -578,6 +578,9 @@ impl Filesystem for Adapter {
         if control::is_control(Ino(ino.0)) {
             return self.0.store_ioctl(self.caller(request), fh.0, command, data, reply);
         }
+        if Mount::is_abort_ioctl(command) {
+            return self.0.abort_ioctl(fh.0, data, reply);
+        }
         self.0.locks.serve_ioctl(
             self.caller(request),
             (self.0.core.view.ino(ino), fh.0),

@@ -120,7 +120,7 @@ pub(crate) use backup::spool::store_runs::{Obstacle, OtherRun};
 pub(crate) use inotify::likely_watchers::WATCHING_XATTR;
 pub(crate) use locks::job_ioctl::{make_job_directory, register_job};
 pub use locks::{JobRegistry, LockStatus};
-pub(crate) use ops::{attach_to_run, begin_run, end_run, plan_run};
+pub(crate) use ops::{abort_stream, attach_to_run, begin_run, end_run, plan_run};
 pub(crate) use setup::persistent::Persistence;
 pub use setup::{MountHandle, change_flags, clear_dead};
 pub(crate) use setup::{check_mountable, seal};

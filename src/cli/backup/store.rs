@@ -11,7 +11,7 @@ use crate::backup_api::streams::describe_failure;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error, print_line};
 use crate::error::Error;
-use crate::mount::StoreFlag;
+use crate::mount::{StoreFlag, abort_stream};
 use crate::util::atomic_file::PRIVATE;
 use crate::util::escape;
 use bytesize::ByteSize;
@@ -166,13 +166,10 @@ fn store_stream(node: &Path, args: &Args, json: bool) -> Result<(), Error> {
     // Closing it after an error would commit a part of the data.
     let stream = ManuallyDrop::new(stream.map_err(StoreError::Stream)?);
     let earlier = snapshots(node);
-    let bytes = match args.command.split_first() {
-        Some((program, arguments)) => copy_output(program, arguments, &stream)?,
-        None => copy(io::stdin().lock(), &stream)?,
-    };
-    if bytes == 0 {
-        return Err(StoreError::Empty.into());
-    }
+    let bytes = fill(&stream, &args.command).inspect_err(|error| {
+        // If this fails, the exit of this process aborts the stream.
+        let _ = abort_stream(&stream, &error.to_string());
+    })?;
 
     let closed = nix::unistd::close(ManuallyDrop::into_inner(stream));
     let manifest = find_manifest(node, &earlier, bytes);
@@ -185,6 +182,16 @@ fn store_stream(node: &Path, args: &Args, json: bool) -> Result<(), Error> {
     let snapshot = manifest.as_ref().map(Manifest::name);
     print_line(report(args.node.trim_end_matches('/'), bytes, snapshot, manifest.as_ref(), json));
     Ok(())
+}
+
+/// Copies the output of `command`, or else standard input. Returns the number of bytes.
+fn fill(stream: &File, command: &[OsString]) -> Result<u64, Error> {
+    let bytes = match command.split_first() {
+        Some((program, arguments)) => copy_output(program, arguments, stream)?,
+        None => copy(io::stdin().lock(), stream)?,
+    };
+
+    if bytes == 0 { Err(StoreError::Empty.into()) } else { Ok(bytes) }
 }
 
 fn copy_output(program: &OsString, arguments: &[OsString], stream: &File) -> Result<u64, Error> {
@@ -283,6 +290,7 @@ fn explain(error: &io::Error) -> String {
         Some(libc::ETIMEDOUT) => "it may not have been recorded: see `keepfs backup list`",
         Some(libc::EBUSY) => "another stream of this node is being written",
         Some(libc::EISDIR) => "the node's `backup` is a directory: copy files into it",
+        Some(libc::ENOLCK) => "the node's `backup` has a fence, and this host lacks its lock",
         Some(libc::EACCES) => "this user or host may not write the node's `backup`",
         _ => return format!("{error}; the daemon's log has the cause"),
     };

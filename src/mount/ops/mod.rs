@@ -62,7 +62,7 @@ mod statfs;
 mod xattr;
 
 pub use attributes::SetattrArgs;
-pub(crate) use backup::store_ioctl::{attach_to_run, begin_run, end_run, plan_run};
+pub(crate) use backup::store_ioctl::{abort_stream, attach_to_run, begin_run, end_run, plan_run};
 pub(crate) use backup::{BackupControls, Streams};
 pub(super) use data::copy::CopyArgs;
 pub use data::read::ReadArgs;

@@ -230,7 +230,7 @@ impl Writer {
 
         match verdict {
             Verdict::Killed => self.abort(KILLED, libc::EIO),
-            Verdict::Failed(code) => {
+            Verdict::Failed(code) if self.outcome().is_none() => {
                 let reason = format!("its writer exited with status {code} without closing it");
                 self.abort(&reason, libc::EIO);
                 advise_on_seeking(&self.node());
@@ -240,7 +240,7 @@ impl Writer {
                 self.abort("its transfer has ended without closing it", libc::EIO);
             }
             Verdict::AwaitsStatus => producers.lock().await_status(process.unwrap_or(thread)),
-            Verdict::Open | Verdict::Finished => {}
+            Verdict::Open | Verdict::Finished | Verdict::Failed(_) => {}
         }
         verdict
     }

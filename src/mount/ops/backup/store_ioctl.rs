@@ -3,6 +3,8 @@
 //! They go through an open file of `.keepfs/`, so the script sees no file of keepfs's, and the
 //! close of that file tells the mount that `store` is gone. Requests and replies are JSON that ends
 //! in NUL.
+//!
+//! One more goes through an open stream, and aborts it with a reason.
 
 use super::await_request;
 use crate::backup_api::delivered_files::CommandHash;
@@ -11,8 +13,11 @@ use crate::limits::STORE_LEFTOVERS_MAX;
 use crate::mount::backup::spool::emptying::{Start, StoreFlag};
 use crate::mount::backup::spool::store_run::RunSnapshot;
 use crate::mount::backup::spool::store_runs::Obstacle;
+use crate::mount::backup::stream::OpenStream;
+use crate::mount::handles::HandleKind;
 use crate::mount::{Caller, Mount};
 use crate::tree::Ino;
+use crate::util::escape;
 use fuser::{Errno, ReplyIoctl};
 use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
 use serde::de::DeserializeOwned;
@@ -29,6 +34,7 @@ const BEGIN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe0);
 const ATTACH: Opcode = opcode::none(b'k', 0xe1);
 const END: Opcode = opcode::read_write::<Buffer>(b'k', 0xe2);
 const PLAN: Opcode = opcode::read_write::<Buffer>(b'k', 0xe3);
+const ABORT: Opcode = opcode::read_write::<Buffer>(b'k', 0xe4);
 /// A reply has this many characters of a flaw. JSON needs up to six bytes for one.
 const FLAW_CHARS_MAX: usize = 1000;
 
@@ -79,6 +85,11 @@ pub(crate) fn end_run(
 ) -> io::Result<RunSnapshot> {
     leftovers.truncate(STORE_LEFTOVERS_MAX);
     call::<END, _>(control, &End { status: status.into_raw(), leftovers, pid: std::process::id() })
+}
+
+/// Aborts the stream that is being written to `stream`. The node's status shows `reason`.
+pub(crate) fn abort_stream(stream: &File, reason: &str) -> io::Result<()> {
+    call::<ABORT, _>(stream, &escape::message(reason))
 }
 
 fn call<const OPCODE: Opcode, T: DeserializeOwned>(
@@ -142,6 +153,23 @@ impl Mount {
             },
             _ => self.locks.status_ioctl(caller.pid, fh, code, reply),
         }
+    }
+
+    /// Returns whether `code` is for [`Mount::abort_ioctl`].
+    pub(in crate::mount) fn is_abort_ioctl(code: u32) -> bool {
+        code as Opcode == ABORT
+    }
+
+    /// Serves [`abort_stream`].
+    pub(in crate::mount) fn abort_ioctl(&self, fh: u64, data: &[u8], reply: ReplyIoctl) {
+        let handle = self.core.handles.get(fh);
+        let kind = handle.as_ref().map(|it| &it.kind);
+        let Some(HandleKind::Stream(OpenStream::Writing(writer))) = kind else {
+            return reply.error(Errno::ENOTTY);
+        };
+
+        let reason = decode::<String>(data).ok_or(Errno::EINVAL);
+        answer(reply, reason.map(|it| writer.abort(&escape::message(it), libc::EIO)));
     }
 
     fn end_store_run(&self, caller: Caller, fh: u64, mut end: End, reply: ReplyIoctl) {
