@@ -10,6 +10,9 @@ use bincode::{Decode, Encode};
 pub(crate) const DATA_XATTR: &[u8] = b"user.keepfs-data";
 /// On a `backup` directory, names the command line that has written all of its files.
 pub(crate) const LABEL_XATTR: &[u8] = b"user.keepfs-left-by";
+/// Marks a large file in a node's directory, whose data is on the host that wrote it. It is not
+/// listed, so that no copy gets it.
+pub(crate) const SPILLED_XATTR: &[u8] = b"user.keepfs-spilled";
 
 /// Names the contents of a file in the snapshots of its node, whatever the file is called there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
@@ -92,10 +95,11 @@ impl Tree {
         offset: u64,
         length: usize,
     ) -> Result<Vec<u8>, Refusal> {
-        match self.inodes.get(ino).and_then(|inode| inode.data_mark()) {
-            Some(_) => Err(Refusal::Invalid),
-            None => self.read(ino, offset, length),
-        }
+        let has_mark = self.inodes.get(ino).and_then(|inode| inode.data_mark()).is_some();
+        let is_spilled = self.xattr(ino, SPILLED_XATTR).is_ok()
+            && self.attributes(ino).is_some_and(|it| it.size == 0);
+
+        if has_mark || is_spilled { Err(Refusal::Invalid) } else { self.read(ino, offset, length) }
     }
 }
 

@@ -89,7 +89,7 @@ pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]
 pub(crate) use access_tests::backup_nodes as backup_node_tests;
 pub use data_mark::StoredData;
-pub(crate) use data_mark::{DATA_XATTR, DataMark, FileVersion, LABEL_XATTR};
+pub(crate) use data_mark::{DATA_XATTR, DataMark, FileVersion, LABEL_XATTR, SPILLED_XATTR};
 pub(crate) use inode::content::Content;
 pub(crate) use inode::content::extents::Data;
 pub use inode::set_id::{SET_ID, set_id_lost};

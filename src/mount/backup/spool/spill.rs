@@ -9,7 +9,7 @@ use super::local::Holds;
 use crate::mount::MountCore;
 use crate::mount::backup::is_loose_file;
 use crate::mount::kernel::errno;
-use crate::tree::{Command, Ino, SetAttributes, Tree, XattrMode};
+use crate::tree::{Command, Ino, SPILLED_XATTR, SetAttributes, Tree, XattrMode};
 use crate::util::{disk_reserve, fsync};
 use bincode::{Decode, Encode};
 use fuser::Errno;
@@ -18,9 +18,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
-
-/// It is not listed, so that no copy gets it.
-pub(in crate::mount) const MARK: &[u8] = b"user.keepfs-spilled";
 
 /// What the opener of a handle may do beyond the tree's limit for files.
 #[derive(Clone, Copy, PartialEq, Encode, Decode)]
@@ -41,7 +38,7 @@ pub(super) enum Cut {
 
 /// Returns whether any mount has spilled the file.
 pub(in crate::mount) fn is_marked(tree: &Tree, ino: Ino) -> bool {
-    tree.xattr(ino, MARK).is_ok() && is_loose_file(tree, ino)
+    tree.xattr(ino, SPILLED_XATTR).is_ok() && is_loose_file(tree, ino)
 }
 
 impl SpooledBackups {
@@ -103,7 +100,8 @@ impl SpooledBackups {
 
         // The mark also keeps a second host from spilling the file.
         let value = Box::default();
-        let mark = Command::SetXattr { ino, name: MARK.into(), value, how: XattrMode::Create };
+        let mark =
+            Command::SetXattr { ino, name: SPILLED_XATTR.into(), value, how: XattrMode::Create };
         let copied = copy(&content, &file, &directory).map_err(|error| errno::of_error(&error));
         let marked = copied.and_then(|()| self.core.submit_unrequested(mark));
         marked.inspect_err(|_| drop(fs::remove_file(&file.path)))?;

@@ -32,6 +32,9 @@ token=$(keepfs token --role mount --at o.data --name client)
 cat_file() { keepfs file cat --cluster "$token" --name client --state client /backup/node/files/$1; }
 cat_file status >/dev/null
 never cat_file backup/public
+truncate -s 2M $nodes/files/large
+never cat_file large
+rm $nodes/files/large
 never cat o/.keepfs/history/$(jq .applied o/.keepfs/status.json)/backup/node/files/backup/public
 soon prints 'directory = 2.9 MiB in 7 files' backup status files --verbose
 
