@@ -52,6 +52,15 @@ impl AccessArgs {
             return Err(Error::Other(format!("--trust needs a backup node, or one of /{others}")));
         }
 
+        let has_reports = is_node || mount.join("backup/node").starts_with(directory);
+        if self.fence.is_some() && has_reports && directory != mount {
+            return Err(Error::Other(
+                "a fence here would keep keepfs from recording a node's failures: create the \
+                 node's `backup`, and fence that"
+                    .into(),
+            ));
+        }
+
         self.fence.iter().try_for_each(|lock| lock_in(mount, lock).map(drop))
     }
 

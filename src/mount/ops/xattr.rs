@@ -61,6 +61,12 @@ impl Mount {
         if self.locks.is_unprotected(caller, ino, None, session) {
             return reply.error(Errno::EIO);
         }
+        if name == FENCE_XATTR
+            && !value.is_empty()
+            && self.core.cluster.tree().holds_node_reports(ino)
+        {
+            return reply.error(Errno::EPERM);
+        }
         let value = match (name, value) {
             (FENCE_XATTR, [b'/', ..]) => {
                 self.core.view.to_tree_path(value, &self.core.cluster.tree())

@@ -120,6 +120,15 @@ impl Tree {
         !self.passes_fences(ino, SessionId::NONE)
     }
 
+    /// Returns whether the inode is a backup node, `/backup/node` or `/backup`. A fence there would
+    /// keep keepfs from recording a node's failures.
+    pub(crate) fn holds_node_reports(&self, ino: Ino) -> bool {
+        let is_node = self.parent(ino) == Some(Ino::BACKUP_NODE)
+            && self.attributes(ino).is_some_and(|it| it.is_directory());
+
+        is_node || [Ino::BACKUP, Ino::BACKUP_NODE].contains(&ino)
+    }
+
     /// Returns the number of fences on the inode and above any of its names. If its directory has
     /// fewer, a new inode in its place would lose one.
     pub(crate) fn fence_count(&self, ino: Ino) -> usize {

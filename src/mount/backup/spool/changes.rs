@@ -9,7 +9,8 @@ use crate::limits::{DIRECTORY_NAMES_MAX, XATTRS_BYTES_MAX};
 use crate::mount::backup::{is_backup_name, is_loose_name};
 use crate::mount::{Caller, MountCore};
 use crate::tree::{
-    Command, DATA_XATTR, Ino, NewNode, Refusal, RenameMode, Reply, Time, TimeOrStamp, Tree,
+    Command, DATA_XATTR, FENCE_XATTR, Ino, NewNode, Refusal, RenameMode, Reply, Time, TimeOrStamp,
+    Tree,
 };
 use std::sync::Arc;
 
@@ -126,6 +127,12 @@ fn check(tree: &Tree, command: &Command, directory: Option<Ino>) -> Result<(), R
         }
         Command::Rename { from, name, to, new_name, .. } => {
             crosses_spool_boundary(tree, [(*from, name), (*to, new_name)])
+        }
+        // No snapshot has the directory's own attributes.
+        Command::SetXattr { ino, name, .. }
+            if directory == Some(*ino) && **name == *FENCE_XATTR =>
+        {
+            false
         }
         // No snapshot could hold tickets, fences and similar entries.
         Command::SetXattr { name, .. }

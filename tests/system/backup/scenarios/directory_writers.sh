@@ -31,7 +31,7 @@ kill $!
 
 : other hosts see the size of a file behind a fence
 mkdir o/lock/fence
-keepfs role $nodes/fenced --fence o/lock/fence >/dev/null
+keepfs role $nodes/fenced/backup --fence o/lock/fence >/dev/null
 keepfs lock h/lock/fence -- cp half h/backup/node/fenced/backup
 stored fenced
 tar -C $nodes/fenced/backup -c half | tar -xO | cmp - half

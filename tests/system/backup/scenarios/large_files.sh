@@ -6,7 +6,8 @@ spilled() { [ "$(find h.data -path '*/spilled/*' -type f | wc -l)" = "$1" ]; }
 
 # A fence protects them like small files.
 mkdir $all/fenced h/lock/fence
-keepfs role $all/fenced --fence h/lock/fence
+touch $all/fenced/dump
+keepfs role $all/fenced/dump --fence h/lock/fence
 keepfs lock h/lock/fence -- sh -c "head -c 2M /dev/zero >$all/fenced/dump"
 fails_with 'No locks' dd if=/dev/urandom of=$all/fenced/dump count=1 conv=notrunc
 fails_with 'No locks' truncate -s 1 $all/fenced/dump
