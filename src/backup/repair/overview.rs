@@ -165,8 +165,14 @@ impl Overview {
                     disk_reserve::check(disk, whole.saturating_sub(local.bytes)).is_err()
                 })
             };
-        local.snapshot = overview.last_good.as_ref().map(|good| good.snapshot.clone());
-        local.snapshot = local.snapshot.take().filter(|snapshot| has_snapshot(snapshot));
+
+        // The newest snapshot may have been recorded after the reconciler looked.
+        let reported = local.snapshot.take();
+        local.snapshot = overview.last_good.as_ref().and_then(|good| {
+            [good.snapshot.clone()].into_iter().chain(reported).find(|name| has_snapshot(name))
+        });
+        local.behind = local.snapshot.is_none() && !status.lacking.is_empty();
+
         if overview.surveyed.is_none_or(|at| at.elapsed() > SURVEY_EVERY) {
             (local.verified, local.bytes) = survey(repository)?;
             overview.surveyed = Some(Instant::now());

@@ -69,6 +69,9 @@ pub struct Location {
 pub struct CopyStatus {
     /// The newest whole snapshot, if the replica has all that it and the other kept ones need.
     pub snapshot: Option<String>,
+    /// Whether `snapshot` is `None` because the replica lacks part of a snapshot.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub behind: bool,
     /// The number of expected files that are missing.
     pub missing: usize,
     /// The day of the oldest verification among the files; `None` if any file is unverified.
