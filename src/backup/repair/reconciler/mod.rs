@@ -305,6 +305,9 @@ impl Reconciler {
         };
         status.is_full = self.counts_as_full(id, holding, &outcome);
 
+        // The report must not vouch for a copy that this visit evicts.
+        let evicted = self.evict_if_due(host, &repository, holding);
+
         let is_present =
             |name: &str| self.state.present.contains_key(&(host.to_owned(), name.to_owned()));
         status.lacking.extend(names.iter().filter(|name| !is_present(name)).cloned());
@@ -318,13 +321,26 @@ impl Reconciler {
             &has,
             &self.state.replicas,
         );
-        if holding != Residency::Stays && !repository.store.is_bare() {
-            self.state.evicting.insert(id);
-            if self.state.expired.contains(&id) && self.evictor.evict(host, &repository)? {
-                self.state.present.retain(|(of, _), _| of != host);
-            }
+        outcome.and(evicted).and(updated)
+    }
+
+    /// Evicts a copy that belongs on other replicas, once its grace period is over.
+    fn evict_if_due(
+        &mut self,
+        host: &str,
+        repository: &Arc<Repository>,
+        holding: Residency,
+    ) -> Result<(), Error> {
+        if holding == Residency::Stays || repository.store.is_bare() {
+            return Ok(());
         }
-        outcome.and(updated)
+
+        let id = repository.id();
+        self.state.evicting.insert(id);
+        if self.state.expired.contains(&id) && self.evictor.evict(host, repository)? {
+            self.state.present.retain(|(of, _), _| of != host);
+        }
+        Ok(())
     }
 
     /// Returns whether the disk had no room in this visit, or so recently that the stand-in is to
