@@ -117,9 +117,18 @@ fn a_replica_that_is_full_of_backups_catches_up() {
 #[test]
 fn every_copy_that_is_ok_restores_alone() {
     if has_programs(&["restic"]) {
-        let variables = || format!("SEEDS={} STEPS={}", seeds::of_commit(), seeds::sized(1, 12));
+        let variables = || {
+            let seed = seeds::of_commit();
+            seeds::sized(format!("SEEDS={seed} STEPS=1"), format!("SEEDS='{seed} 2 3' STEPS=5"))
+        };
         run_on(&["replica"], "../backup/scenarios/random_copies", &variables);
     }
+}
+
+/// B23
+#[test]
+fn a_copy_is_not_ok_without_an_older_snapshot() {
+    run("replica", "hollow_copies");
 }
 
 /// B20, B32
