@@ -150,7 +150,7 @@ impl Mount {
         reply: ReplyAttr,
     ) {
         let ino = current.ino;
-        if let Err(errno) = self.spool.check_fences(ino) {
+        if let Err(errno) = self.core.check_fences(ino) {
             return reply.error(errno);
         }
 

@@ -97,6 +97,12 @@ impl BackupDir {
                 "the file and its directory must be owned by root or by the daemon's user".into();
             return (Vec::new(), vec![Fault { line: 1, why }]);
         }
+        if self.0.tree().is_fenced(node.directory) {
+            let why = "a fence covers the node, so keepfs can record none of its failures: remove \
+                       it with `keepfs role --no-fence`, and fence the node's `backup`";
+            return (Vec::new(), vec![Fault::new(1, why.to_owned())]);
+        }
+
         let text = self.read(node.directory, "strategy").unwrap_or_default();
         let find = |name: &str| self.read(Ino::BACKUP_STRATEGY, name);
         let (mut valid, mut faults) = (Vec::new(), Vec::new());

@@ -20,7 +20,7 @@ use crate::mount::{Caller, MountCore};
 use crate::procfs::last_close::Verdict;
 use crate::procfs::processes;
 use crate::procfs::producers::Producers;
-use crate::tree::{Attributes, Ino, Kind};
+use crate::tree::{Attributes, Ino, Kind, SessionId};
 use crate::util::threads;
 use fuser::{Errno, FileHandle, FopenFlags, ReplyData, ReplyEmpty};
 use parking_lot::Mutex;
@@ -40,6 +40,16 @@ pub(crate) struct Streams {
     read_write: ReadWriteOpens,
     /// The snapshots that a thread is marking as suspect after a late write.
     pub(super) marking: Mutex<Vec<Weak<Snapshot>>>,
+}
+
+impl MountCore {
+    /// Fails as the tree would, which does not see the data of a stream or a spooled file.
+    pub(in crate::mount) fn check_fences(&self, ino: Ino) -> Result<(), Errno> {
+        let session = self.cluster.session().unwrap_or(SessionId::NONE);
+        let passes = self.cluster.tree().passes_fences(ino, session);
+
+        if passes { Ok(()) } else { Err(Errno::ENOLCK) }
+    }
 }
 
 impl Streams {
@@ -132,6 +142,7 @@ impl Streams {
     /// writer is active.
     pub(super) fn begin_sink(&self, ino: Ino, name: &str) -> io::Result<Box<dyn StreamSink>> {
         let store = self.store.as_ref().ok_or(rustix::io::Errno::NOTSUP)?;
+        self.core.check_fences(ino).map_err(|errno| io::Error::from_raw_os_error(errno.code()))?;
         let deadline = Instant::now() + CLEANUP_TIMEOUT;
 
         loop {
