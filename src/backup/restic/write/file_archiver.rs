@@ -13,8 +13,9 @@ use rustic_core::DataId;
 use rustic_core::repofile::Node;
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use xxhash_rust::xxh3::Xxh3;
@@ -128,12 +129,16 @@ impl FileArchiver<'_> {
 
     fn file(&mut self, listed: FileStamp) -> Result<(), WriteError> {
         let file = open(self.path)?;
+        if !start_write_back(&file) {
+            self.node.meta.ctime = Some(Timestamp::UNIX_EPOCH);
+        }
+
         let is_whole = self.store(&mut Prefix::of(&file, listed.size, self.tally))?;
-        let metadata = file.metadata()?;
-        let now = FileStamp::of(&metadata);
-        if is_whole && now == listed {
+        if is_whole && self.finish(&file, listed)? {
             return Ok(());
         }
+
+        let now = FileStamp::of(&file.metadata()?);
         self.node.meta.ctime = Some(Timestamp::UNIX_EPOCH);
         let is_same_file = is_whole && now.inode == listed.inode;
         if is_same_file && is_journal(&file) {
@@ -157,6 +162,26 @@ impl FileArchiver<'_> {
         Ok(())
     }
 
+    /// Returns whether the file still matches `stamp`. If so, also stores what follows its stated
+    /// size: a filesystem that does not know a size, as rclone may not, states 0.
+    fn finish(&mut self, file: &File, stamp: FileStamp) -> Result<bool, WriteError> {
+        if FileStamp::of(&file.metadata()?) != stamp {
+            return Ok(false);
+        }
+
+        let mut rest = BufReader::new(Prefix::after(file, stamp.size, self.tally));
+        if rest.fill_buf()?.is_empty() {
+            return Ok(true);
+        }
+
+        let (content, length) = self.writer.store(&mut rest)?;
+        self.node.content.get_or_insert_default().extend(content);
+        self.node.meta.size += length;
+
+        // The filesystem may have learnt the size from this read.
+        Ok(FileStamp { size: stamp.size, ..FileStamp::of(&file.metadata()?) } == stamp)
+    }
+
     /// Stores the file as `stamp` describes it. Returns whether those bytes stayed the same.
     fn store_again(&mut self, file: &File, stamp: FileStamp) -> Result<bool, WriteError> {
         let tally = self.tally;
@@ -167,7 +192,7 @@ impl FileArchiver<'_> {
         if !self.store(&mut stored)? {
             return Ok(false);
         }
-        if FileStamp::of(&file.metadata()?) == stamp {
+        if self.finish(file, stamp)? {
             return Ok(true);
         }
         let mut compared = hashed();
@@ -199,6 +224,16 @@ impl FileArchiver<'_> {
         self.node.meta.size = prefix.offset;
         Ok(prefix.offset == prefix.length)
     }
+}
+
+/// Starts to write the file's dirty pages to the disk, and returns whether that worked. Only the
+/// first store to a clean page of a mapping changes the file's times, by which the next run goes.
+///
+/// It does not wait: that would be slow, and would consume a write error that is meant for the
+/// file's own program.
+fn start_write_back(file: &File) -> bool {
+    // SAFETY: the descriptor is open, and no memory is passed.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) == 0 }
 }
 
 /// Returns whether a file is one of systemd's journals. That is a log which grows inside its
@@ -236,6 +271,11 @@ impl<'a> Prefix<'a> {
     fn of(file: &'a File, length: u64, tally: &'a ProgressTracker) -> Prefix<'a> {
         let holes = holes::find(file, length).into();
         Prefix { file, length, offset: 0, holes, hash: None, tally }
+    }
+
+    /// Reads from `offset` to the end of the file.
+    fn after(file: &'a File, offset: u64, tally: &'a ProgressTracker) -> Prefix<'a> {
+        Prefix { file, length: u64::MAX, offset, holes: VecDeque::new(), hash: None, tally }
     }
 
     /// Returns the length of the hole at the current offset, if one starts there.
