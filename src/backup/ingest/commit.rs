@@ -231,6 +231,7 @@ fn draft(
         attributed: true,
         certificate: None,
         shares_name: false,
+        self_contained: false,
         delivery: None,
         whole_directory: None,
         reviewed: false,

@@ -4,6 +4,7 @@ pub(crate) mod acceptance;
 pub(crate) mod commit;
 pub(crate) mod directory;
 pub(crate) mod gate;
+mod increments;
 mod key_search;
 pub(crate) mod sink;
 pub(crate) mod stream;

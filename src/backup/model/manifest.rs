@@ -104,6 +104,10 @@ pub struct Manifest {
     /// Whether another host writes the node's streams under the same name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_name: bool,
+    /// Whether it is an archive of `tar -g` that needs no earlier one. Releases up to 0.1.9 have
+    /// guessed the `kind` of those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) self_contained: bool,
     /// The files of a `backup` directory, as releases 0.1.8 and 0.1.9 record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delivery: Option<DeliveryFacts>,

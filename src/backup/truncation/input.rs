@@ -6,7 +6,7 @@ const CAPACITY: usize = 128 << 10;
 
 pub struct Input<'a> {
     source: &'a mut dyn Read,
-    buffer: Box<[u8]>,
+    buffer: Vec<u8>,
     /// The unread part of `buffer`.
     start: usize,
     end: usize,
@@ -16,7 +16,7 @@ pub struct Input<'a> {
 
 impl<'a> Input<'a> {
     pub fn new(source: &'a mut dyn Read) -> Input<'a> {
-        Input { source, buffer: vec![0; CAPACITY].into(), start: 0, end: 0, is_exhausted: false }
+        Input { source, buffer: vec![0; CAPACITY], start: 0, end: 0, is_exhausted: false }
     }
 
     /// Returns the next `length` bytes without consuming them, or fewer at the end of the stream.
@@ -49,6 +49,13 @@ impl<'a> Input<'a> {
             length -= step;
         }
         Ok(true)
+    }
+
+    /// Makes `bytes` the next to be read.
+    pub fn put_back(&mut self, bytes: &[u8]) {
+        self.buffer.splice(..self.start, bytes.iter().copied());
+        (self.start, self.end) = (0, self.end - self.start + bytes.len());
+        self.buffer.resize(self.end.max(CAPACITY), 0);
     }
 
     /// Consumes zero bytes. Returns true if nothing follows them.

@@ -1,17 +1,17 @@
 //! Detects a truncated, empty or failed stream by parsing its format.
 //!
 //! A producer that dies at the other end of a connection often leaves no other sign. The first
-//! bytes select the parser. gzip and zstd are decompressed, because they end correctly around a
-//! truncated input, as in `ssh db1 'pg_dump | gzip' > backup`. The parsers run on a thread of their
-//! own, in bounded memory. A stream in an unknown format is accepted.
+//! bytes select the parser. Compressed streams are decompressed, because they end correctly around
+//! a truncated input, as in `ssh db1 'pg_dump | gzip' > backup`. The parsers run on a thread of
+//! their own, in bounded memory. A stream in an unknown format is accepted.
 //!
 //! The format follows from the first 1,024 bytes. A stream is complete on these conditions:
 //!
 //! - tar (V7, ustar, GNU, pax): Each header is valid, and an end-of-archive block follows the last
 //!   member.
-//! - gzip, zstd: Each member or frame ends, only zeros follow the last, and the content is nonempty
-//!   and complete.
-//! - zip, xz: The end record is present.
+//! - gzip, zstd, xz, bzip2, lz4, lzip: Each member or frame ends, only zeros follow the last, and
+//!   the content is nonempty and complete.
+//! - zip: The end record is present.
 //! - `pg_dump`, `pg_dumpall`, `mysqldump` as text: Each dump has its last line, outside table data,
 //!   strings and routines.
 //! - `sqlite3 .dump`: It has its `COMMIT;`, and reports no error.
@@ -19,26 +19,31 @@
 //!
 //! A stream counts as empty if it is a cpio or zip archive without members, a tar archive with
 //! nothing but directories, an SQLite dump without tables, or nothing at all. An incremental tar
-//! archive is not empty if its directories list files. The same holds inside gzip or zstd, and
-//! inside xz, bzip2, lz4 or lzip if the stream has under 1 KiB and its content under 64 KiB. A dump
+//! archive is not empty if its directories list files. The same holds inside compression. A dump
 //! counts as failed if it has the error line of `sqlite3`, `pg_dump`, `pg_dumpall`, `mysqldump` or
 //! `mariadb-dump`.
 
 mod archive;
 mod compressed;
+mod decoders;
 mod empty;
 mod input;
+mod listings;
 mod pg_custom;
 mod sql;
 #[cfg(test)]
 mod tests;
 mod trailer;
+mod zstd_frames;
+
+pub use listings::Omitted;
 
 use crate::backup::model::stored_text::Marker;
 use crate::util::threads;
-use compressed::{Gzip, Zstd};
+use compressed::Decompressed;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use input::Input;
+use listings::Search;
 use std::io::{self, Read};
 
 /// The number of leading bytes that identify a format.
@@ -71,10 +76,8 @@ pub enum StreamDefect {
 pub enum Content {
     #[default]
     Plausible,
-    /// An archive that names files which it leaves out, as an incremental one does.
-    Increment {
-        omits_most: bool,
-    },
+    /// An archive of `tar -g`, full or incremental. It names the files that it leaves out.
+    Listed(Omitted),
     /// Nothing inside an intact wrapping. The text has the marker of that.
     Empty(String),
     Defective(String),
@@ -164,13 +167,31 @@ impl Read for Writes {
 
 /// Returns the name of the compression format of a stream that begins with `start`.
 pub fn compression(start: &[u8]) -> Option<&'static str> {
-    match start {
-        _ if Gzip::detect(start) => Some(Gzip::NAME),
-        _ if Zstd::detect(start) => Some(Zstd::NAME),
-        _ if start.starts_with(trailer::XZ) => Some("xz"),
-        [b'B', b'Z', b'h', b'1'..=b'9', ..] => Some("bzip2"),
-        _ => None,
+    compressed::detect(start).map(|format| format.name)
+}
+
+/// Returns whether `stream` is an archive of `tar -g` that has saved one of the `omitted` files, or
+/// may be. Reads only its listings.
+pub fn holds_any(stream: &mut dyn Read, omitted: &Omitted) -> bool {
+    let mut search = Search::new(omitted);
+    // A defective archive holds no more than what precedes its defect.
+    let _ = search_listings(stream, &mut search, 0);
+    search.has_found
+}
+
+fn search_listings(stream: &mut dyn Read, search: &mut Search, layers: usize) -> io::Result<()> {
+    let mut input = Input::new(stream);
+    let start = input.peek(DETECT_BYTES)?;
+
+    if archive::detect(start) {
+        archive::walk(&mut input, search)?;
+    } else if let Some(format) = compressed::detect(start).filter(|_| layers < LAYERS_MAX) {
+        let mut content = Decompressed::new(format, input)?;
+        let searched = search_listings(&mut content, search, layers + 1);
+        search.has_found |= content.is_undecodable;
+        searched?;
     }
+    Ok(())
 }
 
 /// Parses a stream that lies inside `layers` layers of compression. Each error holds a
@@ -180,22 +201,16 @@ fn check(stream: &mut dyn Read, layers: usize) -> io::Result<Content> {
     let start = input.peek(DETECT_BYTES)?.to_vec();
     if archive::detect(&start) {
         archive::check(&mut input)
-    } else if layers < LAYERS_MAX && Gzip::detect(&start) {
-        check_content(Gzip::NAME, &mut Gzip::new(input), layers)
-    } else if layers < LAYERS_MAX && Zstd::detect(&start) {
-        let mut content = Zstd::new(input)?;
-        let verdict = check_content(Zstd::NAME, &mut content, layers);
-        // If frames were skipped, only the compression layer can be checked.
-        if content.is_complete_with_skipped_frames() { Ok(Content::Plausible) } else { verdict }
+    } else if let Some(format) = compressed::detect(&start) {
+        if layers == LAYERS_MAX {
+            return Ok(Content::Plausible);
+        }
+
+        let mut content = Decompressed::new(format, input)?;
+        let verdict = check_content(format.name, &mut content, layers);
+        if content.is_undecodable { Ok(Content::Plausible) } else { verdict }
     } else if let Some(format) = empty::archive_without_members(&mut input)? {
         Err(StreamDefect::Hollow(format).into())
-    } else if layers < LAYERS_MAX
-        && let Some(short) = empty::decompress(&start)
-    {
-        match short.content.is_empty() {
-            true => Err(StreamDefect::Hollow(short.format).into()),
-            false => check(&mut &*short.content, layers + 1),
-        }
     } else {
         check_dump(&start, input).map(|()| Content::Plausible)
     }
@@ -207,8 +222,6 @@ fn check_dump(start: &[u8], mut input: Input<'_>) -> io::Result<()> {
         Err(StreamDefect::Failed(program).into())
     } else if start.starts_with(trailer::ZIP) {
         trailer::check_zip(&mut input)
-    } else if start.starts_with(trailer::XZ) {
-        trailer::check_xz(&mut input)
     } else if start.starts_with(pg_custom::MAGIC) {
         pg_custom::check(&mut input)
     } else if let Some((dialect, offset)) = sql::find(start) {

@@ -1,8 +1,10 @@
 //! Tests that the output of real programs is accepted when complete and rejected when truncated.
 
-use super::{Content, TruncationChecker};
+use super::{Content, TruncationChecker, holds_any};
 use crate::needs::has_programs;
 use std::process::Command;
+
+const COMPRESSORS: [&str; 6] = ["gzip", "zstd", "xz", "bzip2", "lz4", "lzip"];
 
 /// Runs a script in a directory that holds `files/`, and returns its output.
 fn output(script: &str) -> Vec<u8> {
@@ -90,7 +92,7 @@ fn a_damaged_tar_header_is_found() {
 
 #[test]
 fn compressed_stream_truncation_is_detected_in_all_formats() {
-    if !has_programs(&["bsdtar", "zstd", "pzstd"]) {
+    if !has_programs(&["bsdtar", "pzstd"]) || !has_programs(&COMPRESSORS) {
         return;
     }
 
@@ -104,6 +106,13 @@ fn compressed_stream_truncation_is_detected_in_all_formats() {
         ("tar c files | zstd --no-check --long", "zstd"),
         ("(tar c files; head -c 400K /dev/zero) | zstd --long=28", "zstd"),
         ("bsdtar cJf - files | cat", "xz"),
+        ("tar c files | xz -T2 --block-size=8K", "xz"),
+        ("tar c files | xz --lzma2=dict=256M,mf=hc3", "xz"),
+        ("bsdtar cjf - files | cat", "bzip2"),
+        ("tar c files | lz4", "lz4"),
+        ("tar c files | lz4 -l", "lz4"),
+        ("tar c files | lzip", "lzip"),
+        ("bsdtar cf - --lzip files | cat", "lzip"),
         ("bsdtar cf - --format zip files | cat", "zip"),
     ] {
         let stream = output(script);
@@ -118,20 +127,65 @@ fn compressed_stream_truncation_is_detected_in_all_formats() {
 
 #[test]
 fn the_content_of_a_compressed_stream_is_checked() {
-    if !has_programs(&["zstd", "pzstd"]) {
+    if !has_programs(&["pzstd"]) || !has_programs(&COMPRESSORS) {
         return;
     }
 
     let cut = "tar cf all files; head -c 2048 all >cut; tail -c +2049 all >rest";
-    for compress in ["gzip", "zstd", "zstd --long", "pzstd -q", "(gzip | zstd)"] {
+    for compress in
+        COMPRESSORS.into_iter().chain(["zstd --long", "pzstd -q", "lz4 -l", "(gzip | xz)"])
+    {
         assert_truncated(compress, &output(&format!("{cut}; cat cut | {compress}")), "tar");
     }
-    for compress in ["gzip", "zstd"] {
+    for compress in COMPRESSORS {
+        assert_complete(compress, &output(&format!("{compress} <<'END'\n{PG_DUMP}\nEND")));
         assert_complete(compress, &output(&format!("{cut}; {compress} <cut; {compress} <rest")));
         let verdict = |script: String| verdict(&output(&script), 1000).unwrap();
         assert!(verdict(format!("{compress} </dev/null")).ends_with("holds no data"));
         assert!(verdict(format!("date | {compress}; date")).ends_with("data follows its end"));
     }
+}
+
+#[test]
+fn what_cannot_be_decompressed_is_accepted() {
+    if !has_programs(&["lz4"]) {
+        return;
+    }
+
+    for script in ["tar c files | lz4 -D files/numbers", "date | lz4 -l; date | lz4 -l"] {
+        assert_complete(script, &output(script));
+    }
+}
+
+#[test]
+fn an_omitted_file_is_found_in_the_archive_that_holds_it() {
+    // The directory's path needs a long name. `top` precedes it, outside any listing.
+    let setup = "d=$(printf z%0150d 1); mv files $d; echo >top; tar() { command tar $@ top $d; }";
+    for flags in ["", "--posix", "-z"] {
+        for (situation, first, second, expected) in [
+            ("it was saved", "-g 1", "-g 2 --exclude zz", true),
+            ("it was always excluded", "-g 1 --exclude zz", "-g 2 --exclude zz", false),
+            ("another one was excluded", "-g 1 --exclude zeros", "-g 2 --exclude zz", true),
+            ("nothing is omitted", "-g 1", "-g 2", false),
+            ("the first has no listings", "", "-g 2 --exclude zz", false),
+        ] {
+            let archive = |own: &str| output(&format!("{setup}; tar -c {flags} {own}"));
+            let Content::Listed(omitted) = content(&archive(second), 1000) else {
+                panic!("{situation}, {flags}: no listings");
+            };
+            assert_eq!(holds_any(&mut &*archive(first), &omitted), expected, "{situation} {flags}");
+        }
+    }
+}
+
+#[test]
+fn the_search_for_an_omitted_file_reads_no_contents() {
+    let archive = output("head -c 2M /dev/zero >files/large; tar -c -g state --exclude zz files");
+    let Content::Listed(omitted) = content(&archive, 1000) else { panic!("no listings") };
+
+    let mut unread = &*archive;
+    assert!(!holds_any(&mut unread, &omitted));
+    assert!(unread.len() > 1 << 20);
 }
 
 #[test]
@@ -227,13 +281,13 @@ fn other_data_is_accepted() {
 
 #[test]
 fn nothing_in_any_wrapping_is_noticed() {
-    if !has_programs(&["bsdtar", "bzip2", "lz4", "lzip", "xz", "zstd"]) {
+    if !has_programs(&["bsdtar"]) || !has_programs(&COMPRESSORS) {
         return;
     }
     let is_plausible = |script: &str| content(&output(script), 100) == Content::Plausible;
 
     let formats = ["cpio", "newc", "pax", "zip"].map(|it| format!("bsdtar cf - --format {it}"));
-    for compressor in ["cat", "gzip", "zstd", "xz", "bzip2", "lz4", "lzip", "gzip | xz"] {
+    for compressor in COMPRESSORS.into_iter().chain(["cat", "gzip | xz"]) {
         assert!(compressor == "cat" || !is_plausible(&format!(": | {compressor}")), "{compressor}");
 
         for archiver in formats.iter().map(String::as_str).chain(["tar c"]) {

@@ -5,7 +5,6 @@ use super::input::Input;
 use std::io::{self, Read};
 
 pub const ZIP: &[u8] = b"PK\x03\x04";
-pub const XZ: &[u8] = b"\xfd7zXZ\0";
 
 /// Bytes kept from the end of the stream: enough for zip's end record, its comment and padding.
 const TAIL_BYTES: usize = 128 << 10;

@@ -99,7 +99,7 @@ impl Upload {
             "failed" => self.found.flaw = Some("the command has failed".into()),
             "cut" => self.found.content = Content::Defective("the archive is cut off".into()),
             "hollow" => self.found.content = Content::Empty(Marker::EMPTY.set("the stream")),
-            "omits" => self.found.content = Content::Increment { omits_most: value == "most" },
+            "increment" => self.found.needs_previous = true,
             "quotes" => self.found.warnings.push(Marker::SOURCE_LOSS.set("a name")),
             "no-keep" => self.found.shrinking = Shrinking::Reported,
             "unchecked" => self.found.shrinking = Shrinking::Allowed,
@@ -249,14 +249,11 @@ fn a_stream_without_a_keep_rule_may_shrink() {
 }
 
 #[test]
-fn an_archive_that_leaves_files_out_may_be_an_increment() {
+fn an_increment_may_be_small_and_is_no_baseline() {
     check(&[
-        ("it leaves out most files", "1 400k; 2 omits:most 400k", &[Good, Increment]),
-        ("it leaves out some, and is small", "1 400k; 2 omits:some 1k", &[Good, Increment]),
-        ("a full archive excludes some", "1 400k; 2 omits:some 200k", &[Good]),
-        ("no full archive precedes it", "1 omits:most", &[Good]),
-        ("it is of the backup directory", "1 dir a; 2 omits:most dir a", &[Good]),
-        ("the next full one is as small", "1 400k; 2 omits:most 1k; 3 1k", &[Loss, Shrunk]),
+        ("it is small", "1 400k; 2 increment 1k", &[Good, Increment]),
+        ("the full archive is suspect", "1 failed 400k; 2 increment 1k", &[Good, Increment]),
+        ("the next full one is as small", "1 400k; 2 increment 1k; 3 1k", &[Loss, Shrunk]),
     ]);
 }
 

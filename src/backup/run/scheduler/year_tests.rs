@@ -208,6 +208,7 @@ impl Host<'_> {
         let name = self.now.to_string();
         self.snapshots.push(Candidate {
             needs_previous: false,
+            is_self_contained: false,
             contents: Default::default(),
             name: name.clone(),
             group: Group { series: self.tasks[0].id(), writer: None },
