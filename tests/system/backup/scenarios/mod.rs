@@ -3,6 +3,7 @@
 mod directories;
 
 use crate::support::cluster::quoted;
+use crate::support::disk::can_make_disks;
 use crate::support::zookeeper::has_kazoo;
 use crate::support::{has_programs, seeds};
 use crate::system::releases::Release;
@@ -85,6 +86,14 @@ fn restic_clients_keep_their_times_and_groups() {
 #[test]
 fn a_dropped_source_is_a_problem_until_it_is_confirmed() {
     run("observer", "dropped_sources");
+}
+
+/// B11, B19
+#[test]
+fn no_data_is_lost_to_misleading_metadata() {
+    if can_make_disks() && has_programs(&["bzip2", "lz4", "lzip", "xz"]) {
+        run("replica", "all_bytes");
+    }
 }
 
 /// B15, B34
