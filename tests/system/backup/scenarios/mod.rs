@@ -217,6 +217,14 @@ fn every_tool_with_an_unknown_name_stores_its_data_or_fails() {
     }
 }
 
+/// B6, B22, B56
+#[test]
+fn only_named_readers_get_a_dump_and_never_the_wrong_one() {
+    if has_programs(&["rsync"]) {
+        run("observer", "private_dumps");
+    }
+}
+
 /// B22, B56
 #[test]
 fn a_rename_shows_no_private_file() {
