@@ -56,7 +56,7 @@ impl Clients {
                 // Objects are deleted one by one, and some servers lack the other call.
                 .with_disable_bulk_delete(true)
                 .with_checksum_algorithm(Checksum::SHA256)
-                // These retries resume a download. Waiting for a busy server is left to `Transport`.
+                // These retries resume a download. `Transport` waits for a busy server.
                 .with_retry(RetryConfig { max_retries: 2, retry_timeout, ..Default::default() })
                 .build()
                 .map_err(|error| error.to_string())
