@@ -14,6 +14,7 @@ use crate::backup::truncation::{Content, TruncationChecker};
 use crate::backup_api::streams::{StoredStream, StreamDone, StreamSink};
 use crate::error::Error;
 use crate::limits::DELIVERY_LIST_BYTES_MAX;
+use crate::util::escape;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, select_biased};
 use parking_lot::Mutex;
@@ -186,10 +187,7 @@ impl StreamInput {
                 return self.abort(error.unwrap_or_else(died));
             }
             recv(self.stopping) -> _ => StreamOp::Abort("keepfs is stopping".to_owned()),
-            recv(self.ops) -> step => {
-                step.unwrap_or_else(|_| StreamOp::Abort("the writer went away without closing the \
-                                                     stream".to_owned()))
-            }
+            recv(self.ops) -> step => step.unwrap_or_else(|_| StreamOp::Abort(self.why_gone())),
         };
         match op {
             StreamOp::Write { offset, done, .. } if offset != self.next_offset => {
@@ -215,6 +213,12 @@ impl StreamInput {
             }
             StreamOp::Abort(why) => self.abort(Error::Backup(why)),
         }
+    }
+
+    /// Returns why the writer has left. One on another host sends that as a flaw.
+    fn why_gone(&self) -> String {
+        let flaw = self.digest.lock().flaw.as_ref().map(escape::message);
+        flaw.unwrap_or_else(|| "the writer went away without closing the stream".to_owned())
     }
 
     fn accept(&mut self, data: Arc<Vec<u8>>, done: WriterReply<u32>) -> Result<(), Error> {

@@ -97,8 +97,11 @@ impl StreamSink for RemoteSink {
         });
     }
 
-    fn abort(self: Box<Self>, why: &str) {
+    fn abort(mut self: Box<Self>, why: &str) {
         log::error!("backup: stream aborted, no snapshot was created: {why}");
+
+        // The end of the connection aborts the stream, and its flaw then gives the reason.
+        self.doubt(why);
     }
 }
 

@@ -351,6 +351,12 @@ fn an_observer_leaves_a_full_replica() {
     run("replica", "full_scheduler");
 }
 
+/// L10
+#[test]
+fn a_failure_names_its_cause_and_a_fence_keeps_streams_out() {
+    run("observer", "failure_causes");
+}
+
 #[test]
 fn a_run_without_a_name_has_all_tasks() {
     run("replica", "all_tasks");
