@@ -7,7 +7,7 @@ use super::error::RequestError;
 use super::request::Request;
 use super::uploads::Uploads;
 use crate::backup::Backup;
-use crate::backup::catalog::Catalog;
+use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::backup::repository::{Repositories, Repository};
@@ -21,6 +21,7 @@ use axum::http::header::{CONTENT_RANGE, CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io::{Cursor, Read, Seek, SeekFrom};
 use std::sync::Arc;
 
@@ -126,7 +127,7 @@ impl RestHandler {
             }
             ("HEAD" | "GET", [kind, ""]) => match Resource::parse(kind) {
                 Some(kind) => {
-                    list_response(request.accept, self.list_files(&*repository()?, &kind)?)
+                    list_response(request.accept, self.list_files(path[0], &*repository()?, &kind)?)
                 }
                 None => return not_found(),
             },
@@ -173,9 +174,10 @@ impl RestHandler {
 
     fn list_files(
         &self,
+        node: &str,
         repository: &Repository,
         kind: &Resource,
-    ) -> Result<Vec<ListEntry>, Error> {
+    ) -> Result<Vec<ListEntry>, RequestError> {
         let listed = |id: FileId, size| ListEntry { name: id.to_string(), size };
         let store = &repository.store;
         Ok(match kind {
@@ -189,13 +191,32 @@ impl RestHandler {
             }
             Resource::File(kind) => {
                 let files = match kind {
-                    FileKind::Snapshot => store.counted()?,
+                    FileKind::Snapshot => self.snapshots(node, repository)?,
                     FileKind::Index => self.usable_indexes(repository)?,
                     FileKind::Pack => store.list(*kind)?,
                 };
                 files.into_iter().map(|file| listed(file.id, file.size)).collect()
             }
         })
+    }
+
+    /// Returns the snapshots of the local copy, and all that the current catalog keeps. A client
+    /// chooses `latest` among them, so those that have not arrived here must not be left out.
+    fn snapshots(
+        &self,
+        node: &str,
+        repository: &Repository,
+    ) -> Result<Vec<RepositoryFile>, RequestError> {
+        self.catalog.now().map_err(RequestError::Unavailable)?;
+
+        let mut files = repository.store.counted()?;
+        let local = BTreeSet::from_iter(files.iter().map(|file| file.id));
+        for (_, manifest) in newest_first(&*self.catalog, node)? {
+            if manifest.is_kept() && !local.contains(&manifest.snapshot) {
+                files.extend(manifest.files.iter().find(|file| file.id == manifest.snapshot));
+            }
+        }
+        Ok(files)
     }
 
     /// Returns the indexes that a client may deduplicate against: those that are not pending
@@ -243,9 +264,11 @@ fn get(
             content_response(request, Cursor::new(repository.store.restic_locks().read(id)?))
         }
         Resource::File(kind) => {
-            if !repository.store.has(*kind, id) {
-                // Try to fetch it from a peer. If that fails, opening it reports the error.
-                let _ = repository.fetch(*kind, id);
+            // If no peer has it either, opening it reports the error.
+            if !repository.store.has(*kind, id)
+                && let Ok(content) = repository.read(*kind, id)
+            {
+                return content_response(request, Cursor::new(content));
             }
             content_response(request, repository.store.open_file(*kind, id)?.0)
         }
