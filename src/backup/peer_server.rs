@@ -2,7 +2,7 @@
 
 use super::catalog::{Catalog, sidecar};
 use super::file_id::{FileId, FileKind};
-use super::gc::references;
+use super::gc::{references, unlisted};
 use super::ingest::commit::Recorded;
 use super::metrics::Metrics;
 use super::repository::Repositories;
@@ -94,6 +94,11 @@ impl BulkHandler for Service {
                 self.ensure_keys(&store, repository).map_err(to_peer_error)?;
                 Ok(receipt::verify_files(&store, &files).map_err(to_peer_error)?.to_json())
             }
+            PeerRequest::Pruned { .. } => {
+                let files = receipt::decode_file_list(data.take(length)).map_err(to_peer_error)?;
+                let pruned = unlisted::answer(&store, files).map_err(to_peer_error)?;
+                Ok(receipt::encode_file_list(&pruned).into_bytes())
+            }
             PeerRequest::Beside { .. } => {
                 let recorded: Recorded =
                     serde_json::from_reader(data.take(length.min(RECORDED_BYTES_MAX)))?;
@@ -153,6 +158,7 @@ impl BulkHandler for Service {
             }
             PeerRequest::Receipt { .. }
             | PeerRequest::Stays { .. }
+            | PeerRequest::Pruned { .. }
             | PeerRequest::Repacked { .. } => {
                 return Err(io::Error::other("this resource can only be pushed"));
             }

@@ -14,3 +14,4 @@ pub(crate) mod reindex;
 pub(crate) mod retention;
 pub(crate) mod sweeper;
 pub(crate) mod tombstones;
+pub(crate) mod unlisted;

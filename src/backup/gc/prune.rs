@@ -13,8 +13,8 @@
 
 use super::prune_budget::{Budget, DeferredRepack, PruneObserver};
 use super::retention::{RetentionPlan, candidates};
-use crate::backup::catalog::directories;
-use crate::backup::catalog::{Catalog, newest_first};
+use super::unlisted::Unlisted;
+use crate::backup::catalog::{Catalog, directories, newest_first, sidecar};
 use crate::backup::engine::{Engine, PrunePlan};
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::priority;
@@ -26,6 +26,7 @@ use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::push::Replication;
 use crate::backup::restore::Target;
+use crate::backup::store::Store;
 use crate::backup::strategy::task::Task;
 use crate::backup::transfer::peers::Peers;
 use crate::backup::transfer::placement::Placer;
@@ -189,7 +190,7 @@ impl Pruner {
                 manifest.going.as_ref().and_then(|going| going.at.parse::<Timestamp>().ok());
             manifest.held.is_none() && since.is_some_and(|since| now.duration_since(since) >= grace)
         };
-        let manifests = self.manifests(node)?;
+        let mut manifests = self.manifests(node)?;
         let is_retained =
             |it: &&Manifest| (it.is_complete() || it.is_partial()) && it.going.is_none();
         if !manifests.values().any(|manifest| is_retained(&manifest)) {
@@ -197,13 +198,41 @@ impl Pruner {
         }
 
         let in_use = directories::in_use(&*self.catalog, node)?;
+        manifests.retain(|name, it| is_expired(it) && !in_use.contains(name));
+        if manifests.is_empty() {
+            return Ok(0);
+        }
+
+        // A full disk must not stop a prune.
+        let store = &self.repositories.existing(node, &*self.catalog)?.store;
+        if let Err(error) = self.keep_marks(node, store, &manifests) {
+            log::warn!("backup of {node}: {error}");
+        }
+
         let mut forgotten = 0;
-        for (name, _) in
-            manifests.iter().filter(|(name, it)| is_expired(it) && !in_use.contains(name))
-        {
-            forgotten += usize::from(self.catalog.forget(node, name, &is_expired)?);
+        for (name, manifest) in &manifests {
+            if self.catalog.forget(node, name, &is_expired)? {
+                store.note_pruned(manifest.snapshot);
+                forgotten += 1;
+            }
         }
         Ok(forgotten)
+    }
+
+    /// Adds the `marked` manifests to the sidecar, where they prove the prune after a restart. With
+    /// a short grace period, the reconciler may not have seen the marks.
+    fn keep_marks(
+        &self,
+        node: &str,
+        store: &Store,
+        marked: &BTreeMap<String, Manifest>,
+    ) -> Result<(), Error> {
+        if store.is_bare() {
+            return Ok(());
+        }
+
+        let is_other = |name: &str, _| !marked.contains_key(name);
+        sidecar::add(store, &self.catalog.originals(node, &is_other)?)
     }
 
     /// Returns the readable manifests by snapshot name.
@@ -280,9 +309,8 @@ impl Pruner {
         }
     }
 
-    /// Returns the snapshots whose blobs a prune must keep: the local ones that are recorded or in
-    /// `pending/`, and not marked for deletion. Fails if a retained snapshot has not been fetched
-    /// yet.
+    /// Returns the snapshots whose blobs a prune must keep: the local ones that are not pruned
+    /// or marked for deletion. Fails if a retained snapshot has not been fetched yet.
     fn retained_snapshots(
         &self,
         node: &str,
@@ -290,7 +318,6 @@ impl Pruner {
         is_marked: impl Fn(&Manifest) -> bool,
     ) -> Result<Vec<FileId>, Error> {
         let store = &repository.store;
-        let names = self.catalog.snapshots(node)?;
         let manifests = self.manifests(node)?;
         let local: BTreeSet<FileId> =
             store.list(FileKind::Snapshot)?.iter().map(|file| file.id).collect();
@@ -306,9 +333,11 @@ impl Pruner {
                 )));
             }
         }
-        let pending: BTreeSet<FileId> = store.pending()?.iter().map(|file| file.id).collect();
-        let is_known = |id: &FileId| pending.contains(id) || has_manifest(*id, &names);
-        Ok(local.into_iter().filter(|id| !marked.contains(id) && is_known(id)).collect())
+        let pruned = Unlisted::of(&*self.catalog, node, store)?.pruned;
+        let stays = |id: &FileId| !marked.contains(id) && !pruned.contains(id);
+
+        // The sweeper may have deleted a pruned snapshot since the listing.
+        Ok(local.into_iter().filter(|id| stays(id) && store.has(FileKind::Snapshot, *id)).collect())
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The catalog says what to delete, but the sweeper applies its own safeguards:
 //! 1. Every file waits for a grace period that this replica measures itself.
-//! 2. A snapshot file is deleted only after its manifest, and never if the node would be left
-//!    without a complete snapshot.
+//! 2. A snapshot file is deleted only after its manifest and with proof of a prune, and never if
+//!    the node would be left without a complete snapshot.
 //! 3. Indexes and packs are deleted only if no local snapshot loses readable data by it. This
 //!    includes snapshots that are not recorded yet.
 //! 4. Key files are deleted only if the catalog lists them as revoked. Unknown ones are kept.
@@ -14,12 +14,12 @@
 //! snapshot that arrived after the check cancels the deletion.
 
 use super::mark_bad::LossTracker;
-use super::prune::has_manifest;
 use super::references::References;
 use super::refetch::Refetcher;
 use super::reindex::Reindexer;
 use super::tombstones::{self, Tombstones};
-use crate::backup::catalog::{Catalog, newest_first, sidecar};
+use super::unlisted::Unlisted;
+use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::model::credentials::KeyFileKind;
@@ -29,8 +29,8 @@ use crate::backup::repository::Repositories;
 use crate::backup::repository::Repository;
 use crate::backup::repository::write_lock::WriteLocks;
 use crate::backup::restic::uncache_indexes;
+use crate::backup::store::Residency;
 use crate::backup::store::ledger::FileKey;
-use crate::backup::store::{Residency, Store};
 use crate::error::Error;
 use crate::util::disk_reserve;
 use crate::util::threads::Shutdown;
@@ -74,7 +74,7 @@ pub struct Sweeper {
 /// The local files that the catalog wants deleted.
 #[derive(Default)]
 struct Garbage {
-    /// The snapshot files whose manifests were removed.
+    /// The snapshot files whose manifests a prune has removed.
     snapshots: BTreeSet<FileId>,
     /// Files whose timers run but that cannot be deleted yet: snapshots marked for deletion, and
     /// tombstoned files that a snapshot still references.
@@ -174,6 +174,9 @@ impl Sweeper {
         let Some(repository) = repositories.of_host(host, &**catalog)? else { return Ok(()) };
         repository.store.ledger().shrink();
 
+        let unlisted = Unlisted::with_peers(&**catalog, host, &repository)?;
+        repository.store.set_unknown_snapshot(unlisted.unknown.first().copied());
+
         let needs = self.references.entry(repository.id()).or_default();
         needs.refresh(&repository.store, &catalog.snapshots(host)?)?;
         let needs = &self.references[&repository.id()];
@@ -243,8 +246,7 @@ impl Sweeper {
                 garbage.upcoming.insert(manifest.snapshot);
             }
         }
-        let local = once_recorded(store)?.into_iter();
-        garbage.snapshots.extend(local.filter(|id| !has_manifest(*id, &names)));
+        garbage.snapshots = Unlisted::of(&**catalog, host, store)?.pruned;
         let local = store.list(FileKind::Index)?.into_iter().map(|file| file.id);
         let obsolete = store.going().obsolete_indexes();
         if repository.key().is_ok() {
@@ -315,9 +317,13 @@ impl Sweeper {
 
     /// Deletes old packs that no index lists, which interrupted backups leave behind. A backup that
     /// is in fact still running pushes them again.
+    ///
+    /// Packs that an operator copies here can be old, and precede their indexes. So a pack must
+    /// also have been on this disk for a while, and none goes beside an unknown snapshot.
     fn remove_orphan_packs(&self, host: &str, repository: &Repository) -> Result<(), Error> {
         let (engine, store) = (&self.engine, &repository.store);
-        if repository.key().is_err() || store.is_bare() || store.residency().has_writers() {
+        let may_be_needed = store.residency().has_writers() || store.unknown_snapshot().is_some();
+        if repository.key().is_err() || store.is_bare() || may_be_needed {
             return Ok(());
         }
         let is_full = disk_reserve::check(store.root(), LOW_SPACE_BYTES).is_err();
@@ -325,6 +331,7 @@ impl Sweeper {
         let mut orphans: BTreeSet<_> =
             store.list(FileKind::Pack)?.iter().map(|file| file.id).collect();
         orphans.retain(|pack| store.age(FileKind::Pack, *pack).is_ok_and(|age| age > min_age));
+        orphans.retain(|pack| store.time_here(*pack).is_ok_and(|it| it >= min_age.min(self.grace)));
         let indexes = store.indexes()?;
         for index in &indexes {
             if !orphans.is_empty() {
@@ -365,20 +372,6 @@ impl Sweeper {
 /// Returns whether this replica has the key and is a holder that keeps its copy.
 fn is_holder_with_key(repository: &Repository) -> bool {
     repository.key().is_ok() && repository.store.residency().current() == Residency::Stays
-}
-
-/// Returns the local snapshots that have or had a manifest. One that was never whole here is still
-/// in `pending/`, and only the sidecar tells it from that of a running backup.
-fn once_recorded(store: &Store) -> Result<Vec<FileId>, Error> {
-    let mut pending = store.pending()?;
-    if !pending.is_empty() {
-        let files = sidecar::names(store)?;
-        let names = files.iter().filter_map(|file| Some(sidecar::parse(file)?.0.to_owned()));
-        let names = Vec::from_iter(names);
-        pending.retain(|file| has_manifest(file.id, &names));
-    }
-
-    Ok(pending.into_iter().chain(store.counted()?).map(|file| file.id).collect())
 }
 
 /// Returns the ids of all local snapshot files, recorded or not.

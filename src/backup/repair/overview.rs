@@ -153,6 +153,7 @@ impl Overview {
         overview.lacking = Arc::new(status.lacking.clone());
         let local = &mut overview.local;
         local.missing = status.missing;
+        local.unknown = repository.store.unknown_snapshot();
         local.elsewhere = status.holding != Residency::Stays;
         local.full = status.is_full
             || local.full && local.elsewhere && {

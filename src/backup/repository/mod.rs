@@ -295,6 +295,18 @@ impl Repository {
         Ok(matches!(answer, ReceiptReply::Has(_)))
     }
 
+    /// Returns those of `snapshots` that a reachable peer knows to be pruned.
+    pub(crate) fn pruned_at_peers(&self, snapshots: &[FileKey]) -> BTreeSet<FileKey> {
+        let name = PeerRequest::Pruned { repository: self.id() };
+        let list = receipt::encode_file_list(snapshots);
+        let ask = |peer: &Peer| {
+            let reply = self.peers.push(peer.id, &name, list.len() as u64, &mut list.as_bytes());
+            receipt::decode_file_list(&*reply.ok()?).ok()
+        };
+
+        self.peers.others().iter().filter_map(ask).flatten().collect()
+    }
+
     fn request_receipt(
         &self,
         peer: &Peer,

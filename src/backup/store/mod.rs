@@ -15,6 +15,7 @@
 //!    snapshots in `pending/`, the files of a backup that ran out of space, a damaged file once it
 //!    has been replaced, and a copy that belongs on other replicas.
 
+mod findings;
 pub(crate) mod grace;
 mod keys;
 pub mod ledger;
@@ -37,6 +38,7 @@ use crate::util::test_points::Point;
 use crate::util::{disk_reserve, fsync};
 use grace::GraceTimers;
 use ledger::{FileKey, Ledger};
+use parking_lot::Mutex;
 use residency::ResidencyState;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
@@ -56,6 +58,7 @@ pub struct Store {
     verified_entries: verified_packs::VerifiedEntries,
     throttle: Throttle,
     residency: ResidencyState,
+    findings: Mutex<findings::Findings>,
     metrics: Arc<Metrics>,
 }
 
@@ -100,6 +103,7 @@ impl Store {
             verified_entries: Default::default(),
             throttle: Throttle::default(),
             residency,
+            findings: Mutex::default(),
             metrics,
         })
     }
@@ -149,6 +153,13 @@ impl Store {
             .and_then(|metadata| metadata.modified())
             .map_err(Error::file("stat", &path))?;
         Ok(changed.elapsed().unwrap_or_default())
+    }
+
+    /// Returns the time since a pack's inode changed. Unlike its age, a copy cannot bring it along.
+    pub(crate) fn time_here(&self, pack: FileId) -> Result<Duration, Error> {
+        let path = self.final_path(FileKind::Pack, pack);
+        let changed = fs::metadata(&path).map_err(Error::file("stat", &path))?.ctime();
+        Ok(Duration::from_secs(ledger::now().saturating_sub(changed as u64)))
     }
 
     pub fn has(&self, kind: FileKind, id: FileId) -> bool {
@@ -364,6 +375,7 @@ impl Store {
         // The lock keeps a concurrent verification from marking the file as expected again.
         let _guard = self.writer.lock_renames();
         self.ledger.remove((kind, id));
+        self.findings.lock().pruned.remove(&id);
         for path in [self.final_path(kind, id), self.retained_path(id), self.damaged_path(id)] {
             remove_if_present(&path)?;
         }

@@ -7,6 +7,7 @@ use super::Store;
 use crate::backup::file_id::FileId;
 use crate::backup::metrics::Metrics;
 use crate::error::Error;
+use crate::util::disk_reserve;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -40,6 +41,11 @@ impl StoreRegistry {
         let store = Arc::new(Store::open(&root, self.validity, self.metrics.clone())?);
         open.insert(id, store.clone());
         Ok(store)
+    }
+
+    /// Returns how many bytes backups may still write to the disk.
+    pub(crate) fn room(&self) -> Result<u64, Error> {
+        disk_reserve::room(&self.root).map_err(Error::file("check the free space of", &self.root))
     }
 
     /// Returns the stores of all repositories on the disk.

@@ -10,6 +10,7 @@
 //! | `REPOSITORY/needs/SNAPSHOT` | fetch | a snapshot's reference list |
 //! | `REPOSITORY/receipt` | push | a file list; the reply is a receipt |
 //! | `REPOSITORY/stays` | push | the same, but only a holder that keeps its copy replies |
+//! | `REPOSITORY/pruned` | push | a list of snapshots; the reply has those that were pruned |
 //! | `REPOSITORY/room` | fetch | the bytes that a prune may write there |
 //! | `REPOSITORY/repacked/ID` | push | a pack written by a prune |
 //! | `repositories` | fetch | the ids of all its repositories |
@@ -85,6 +86,9 @@ pub struct CopyStatus {
     /// The total size of the files, updated periodically.
     #[serde(default)]
     pub bytes: u64,
+    /// A snapshot of this copy that is neither in the catalog nor known to be pruned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unknown: Option<FileId>,
     /// The state of the bucket's copy, if this replica is the one that uploads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketStatus>,
@@ -255,6 +259,8 @@ pub enum PeerRequest {
     /// Like `Receipt`, but granted only by a holder that keeps its copy, so that the caller can
     /// evict its own.
     Stays { repository: FileId },
+    /// Asks which of some snapshots the peer knows to be pruned.
+    Pruned { repository: FileId },
     /// A snapshot's reference list.
     Needs { repository: FileId, snapshot: FileId },
     /// The ids of the peer's key files.
@@ -275,6 +281,7 @@ impl PeerRequest {
             | PeerRequest::Inventory { repository }
             | PeerRequest::Receipt { repository }
             | PeerRequest::Keys { repository }
+            | PeerRequest::Pruned { repository }
             | PeerRequest::Needs { repository, .. }
             | PeerRequest::RepackRoom { repository }
             | PeerRequest::Repacked { repository, .. }
@@ -292,6 +299,7 @@ impl PeerRequest {
             [repository, "files"] => Ok(PeerRequest::Inventory { repository: repository.parse()? }),
             [repository, "receipt"] => Ok(PeerRequest::Receipt { repository: repository.parse()? }),
             [repository, "stays"] => Ok(PeerRequest::Stays { repository: repository.parse()? }),
+            [repository, "pruned"] => Ok(PeerRequest::Pruned { repository: repository.parse()? }),
             [repository, "keys"] => Ok(PeerRequest::Keys { repository: repository.parse()? }),
             [repository, "needs", snapshot] => Ok(PeerRequest::Needs {
                 repository: repository.parse()?,
@@ -322,6 +330,7 @@ impl fmt::Display for PeerRequest {
             PeerRequest::Inventory { repository } => write!(f, "{repository}/files"),
             PeerRequest::Receipt { repository } => write!(f, "{repository}/receipt"),
             PeerRequest::Stays { repository } => write!(f, "{repository}/stays"),
+            PeerRequest::Pruned { repository } => write!(f, "{repository}/pruned"),
             PeerRequest::Keys { repository } => write!(f, "{repository}/keys"),
             PeerRequest::RepackRoom { repository } => write!(f, "{repository}/room"),
             PeerRequest::Repacked { repository, pack } => write!(f, "{repository}/repacked/{pack}"),
@@ -348,6 +357,7 @@ mod tests {
         );
         let others = [
             PeerRequest::Stays { repository },
+            PeerRequest::Pruned { repository },
             PeerRequest::Beside { repository },
             PeerRequest::Repositories,
             PeerRequest::RepackRoom { repository },

@@ -2,6 +2,7 @@
 
 use crate::backup::file_id::FileId;
 use crate::backup::gc::prune::has_manifest;
+use crate::backup::gc::unlisted::once_recorded;
 use crate::backup::store::Store;
 use crate::error::Error;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ const SEEN_MIN: Duration = Duration::from_secs(3600);
 pub struct PendingSnapshots(BTreeMap<FileId, Instant>);
 
 impl PendingSnapshots {
-    /// Removes the pending snapshots of `store` that are old by both clocks and have no manifest.
+    /// Removes the pending snapshots of `store` that are old by both clocks and never committed.
     /// `recorded` returns the names in the catalog, behind a read barrier.
     pub fn expire(
         &mut self,
@@ -43,7 +44,10 @@ impl PendingSnapshots {
         }
 
         let names = recorded()?;
-        for id in old.into_iter().filter(|id| !has_manifest(*id, &names)) {
+        let committed = once_recorded(store)?;
+        old.retain(|id| !has_manifest(*id, &names) && !committed.contains(id));
+
+        for id in old {
             let name = id.short();
             log::info!("backup: deleting snapshot {name}, whose manifest was never committed");
             store.forget_pending(id)?;
@@ -98,7 +102,15 @@ mod tests {
         unrecorded.expire(&store, start + 2 * SEEN_MIN, &recorded).unwrap();
         assert!(store.has(FileKind::Snapshot, id));
 
+        // A manifest beside it shows that some cluster has committed it.
+        let manifest = store.root().join(format!("manifests/{}@7", recorded().unwrap()[0]));
+        std::fs::create_dir(manifest.parent().unwrap()).unwrap();
+        File::create(&manifest).unwrap();
         unrecorded.expire(&store, start + 3 * SEEN_MIN, &|| Ok(Vec::new())).unwrap();
+        assert!(store.has(FileKind::Snapshot, id));
+
+        std::fs::remove_file(manifest).unwrap();
+        unrecorded.expire(&store, start + 4 * SEEN_MIN, &|| Ok(Vec::new())).unwrap();
         assert!(!store.has(FileKind::Snapshot, id));
     }
 }

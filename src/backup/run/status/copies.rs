@@ -28,6 +28,8 @@ pub(crate) struct Copies {
     pub bucket_errors: BTreeMap<String, String>,
     /// A snapshot of unknown origin for each bucket that has one, by URL.
     pub unknown_snapshots: BTreeMap<String, FileId>,
+    /// The same for each replica, by name.
+    pub unknown_on_replicas: BTreeMap<String, FileId>,
 }
 
 impl Copies {
@@ -55,6 +57,7 @@ impl Copies {
             reported: known.map(|known| reports.row(node, known)),
             bucket_errors: reports.bucket_errors(node),
             unknown_snapshots: reports.unknown_snapshots(node),
+            unknown_on_replicas: reports.unknown_on_replicas(node),
         };
         copies.count_receipts(catalog, reports);
         Some(copies)

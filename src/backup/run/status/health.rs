@@ -394,6 +394,11 @@ impl Review<'_> {
             let message = format!("{url} is not pruned: its snapshot {id} is not in the catalog");
             self.advise(ProblemKind::Prune, message, Remedy::ForgetInBucket);
         }
+        for (replica, snapshot) in record.copies.iter().flat_map(|it| &it.unknown_on_replicas) {
+            let id = snapshot.short();
+            let message = format!("{replica} has the snapshot {id}, which is not in the catalog");
+            self.advise(ProblemKind::Prune, message, Remedy::RebuildCatalog);
+        }
         if let Some(note) = &record.unreviewed {
             self.advise(ProblemKind::Unreviewed, note.clone(), Remedy::Review);
         }

@@ -39,6 +39,7 @@ fn healthy_node() -> NodeRecord {
         reported: None,
         bucket_errors: Default::default(),
         unknown_snapshots: Default::default(),
+        unknown_on_replicas: Default::default(),
     };
 
     NodeRecord {

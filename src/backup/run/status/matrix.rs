@@ -289,6 +289,12 @@ impl CopyReports {
             .collect()
     }
 
+    /// Returns a snapshot of unknown origin for each replica whose copy has one, by name.
+    pub fn unknown_on_replicas(&self, node: &str) -> BTreeMap<String, FileId> {
+        let active = self.0.iter().filter(|report| report.is_active);
+        active.filter_map(|it| Some((it.name.clone(), it.copy(node)?.unknown?))).collect()
+    }
+
     /// Returns the state of the node in each bucket, and whether its reporter is active.
     fn buckets(&self, node: &str) -> impl Iterator<Item = (BucketStatus, bool)> {
         let mut buckets = BTreeMap::new();

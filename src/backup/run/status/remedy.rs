@@ -24,6 +24,8 @@ pub(crate) enum Remedy {
     HoldAtBucket,
     /// The bucket has a snapshot of unknown origin.
     ForgetInBucket,
+    /// A replica has one.
+    RebuildCatalog,
     Prune,
     MakeRecoveryKey,
     /// Other users can read the cluster key.
@@ -75,6 +77,11 @@ impl Remedy {
             Remedy::ForgetInBucket => {
                 "restore what you need from it with restic, and run `restic forget` on it".into()
             }
+            Remedy::RebuildCatalog => format!(
+                "run `keepfs backup rebuild-catalog --yes` to add it; if that does not list it, \
+                 restore what you need with restic, and delete its file in \
+                 backup/node/{node}/snapshots in that replica's data directory"
+            ),
             Remedy::Prune => format!("correct the cause, and run `keepfs backup prune {node}`"),
             Remedy::ProtectKey => format!(
                 "in the tree, give {directory}/backup the owner root and remove `readers` \
