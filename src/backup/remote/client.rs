@@ -1,7 +1,7 @@
 //! The client side, used by mounts on hosts that are not replicas.
 
 use super::call::{Connection, RemoteSink, RemoteSource};
-use super::{Reply, Request, directory};
+use super::{Reply, Request, directory, room};
 use crate::backup::catalog::text_files;
 use crate::backup::read::browse::{ListingCache, describe, dump_tasks};
 use crate::backup::run::agent;
@@ -15,7 +15,7 @@ use crate::backup_api::streams::{
 };
 use crate::cluster::Cluster;
 use crate::cluster::mount_host::is_clone;
-use crate::peers::rpc::call::Dial;
+use crate::peers::rpc::call::{Dial, DialReplica};
 use crate::tree::Tree;
 use crate::util::threads;
 use rustix::io::Errno;
@@ -30,13 +30,18 @@ const SUSPECT_RETRY_DELAY: Duration = Duration::from_secs(2);
 pub struct Remote {
     cluster: Arc<dyn Cluster>,
     dial: Dial,
+    dial_replica: Arc<DialReplica>,
     listings: ListingCache,
 }
 
 impl Remote {
     /// Creates a client. `dial` connects to the named service on any replica of `cluster`.
-    pub fn new(cluster: Arc<dyn Cluster>, dial: Dial) -> Remote {
-        Remote { cluster, dial, listings: ListingCache::default() }
+    pub fn new(cluster: Arc<dyn Cluster>, dial: Dial, dial_replica: Arc<DialReplica>) -> Remote {
+        Remote { cluster, dial, dial_replica, listings: ListingCache::default() }
+    }
+
+    fn dial_with_room(&self, node: &str) -> Dial {
+        room::choose(&*self.cluster, &self.dial, &self.dial_replica, node)
     }
 
     /// Validates an edit of a node's `strategy`. The tree refuses edits of shared strategies.
@@ -56,7 +61,7 @@ impl Remote {
         }
 
         let begin = Request::Begin { node: node.to_owned(), is_directory };
-        Ok(Box::new(RemoteSink::start(Connection::open(&self.dial, &begin)?.0)?))
+        Ok(Box::new(RemoteSink::start(Connection::open(&self.dial_with_room(node), &begin)?.0)?))
     }
 }
 
@@ -71,7 +76,7 @@ impl StreamStore for Remote {
         listing: &DirectoryListing,
         data: &mut dyn Read,
     ) -> io::Result<DirectoryOutcome> {
-        directory::store(&self.dial, name, listing, data, || self.sink(name, true))
+        directory::store(&self.dial_with_room(name), name, listing, data, || self.sink(name, true))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn StreamSource>> {

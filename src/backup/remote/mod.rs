@@ -13,6 +13,7 @@ mod as_archive;
 mod call;
 mod client;
 mod directory;
+mod room;
 mod server;
 
 pub use client::Remote;

@@ -2,7 +2,7 @@
 //!
 //! [`crate::backup::access`] decides what a caller may do.
 
-use super::{Reply, Request, SERVICE, directory};
+use super::{Reply, Request, SERVICE, directory, room};
 use crate::backup::access::{Action, Caller, NodeAction};
 use crate::backup::ingest::sink::Origin;
 use crate::backup::ingest::writer::Writer;
@@ -36,6 +36,8 @@ pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>, cluster: Arc<dyn Clus
             None => Ok(()),
         })
     };
+
+    bulk.offer_to_all(room::SERVICE.name, service(room::serve));
 
     // A client takes a replica with only the second for one of 0.1.9.
     bulk.offer_to_all(directory::SERVICE.name, service(directory::serve));

@@ -145,6 +145,7 @@ impl Replication {
                 }
             }
         }
+        store.note_insufficient_room();
     }
 
     /// Pushes the `files` that each peer lacks, and returns the peers' results sorted by name.

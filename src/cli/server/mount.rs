@@ -174,7 +174,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let mut mount_config = served_mounts::mount_config(&mount, options, config.inotify);
     let caller = observer.clone();
     let dial = Arc::new(move |service: &str| caller.call(service));
-    let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial));
+    let caller = observer.clone();
+    let dial_replica =
+        Arc::new(move |replica, service: &str| caller.call_replica(replica, service));
+    let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial, dial_replica));
     mount_config.snapshots = Some(backups.clone());
     mount_config.roll = Some(JobRegistry::within(state.path()));
     mount_config.streams = Some(backups.clone());

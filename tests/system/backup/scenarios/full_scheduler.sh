@@ -22,3 +22,18 @@ fails_with 'No space' backup run web
 soon grep "^scheduler = [^$full]$" $nodes/web/status
 backup run web
 backup restore web:$work/src/f - | cmp - src/f
+
+# A stream and a directory pass through the one replica that has room, whichever `web` follows.
+node db 'stream copies=1' web
+node files 'stream copies=1' web
+mkdir $nodes/files/backup
+for roomy in o h; do
+    rm -f ./?.data/backup/other
+    for host in o h p; do
+        [ $host = $roomy ] || cat /dev/zero >$host.data/backup/other 2>/dev/null || :
+    done
+    head -c 1M /dev/urandom >dump
+    keepfs backup store db --at web -- cat dump
+    cmp $roomy/backup/node/db/backup dump
+    keepfs backup store files --at web -- sh -c 'cp dump "$KEEPFS_BACKUP_DIR"'
+done
