@@ -181,7 +181,8 @@ fn check_backup_runs(cluster: &Cluster, reader: &Host, writer: &Host) {
         let status = cluster.try_sh("cat $a/backup/node/foreign/status", WAIT_TIMEOUT);
         status.out.contains("the token of writer may not write this node")
     });
-    assert_eq!(writer.runs(cluster, "far backup run own >&2; cat backup/node/own/backup"), "ran");
+    let run = "far backup run own >&2; sort backup/node/own/snapshots/*/stream";
+    assert_eq!(writer.runs(cluster, run), "dump\nran");
 
     let log = reader.process.mount.with_extension("log");
     eventually("the reader is refused", WAIT_TIMEOUT, || {
