@@ -144,6 +144,7 @@ mod tests {
             snapshot: String::new(),
             host,
             certificate: None,
+            is_written: false,
             paths: named,
             scope: Some(scope),
             flaw: None,

@@ -41,6 +41,9 @@ pub(crate) struct SavedFiles {
     pub host: SourceHost,
     /// The number of the writer's certificate, if the snapshot records it.
     pub certificate: Option<u64>,
+    /// Whether a writer has brought it. Unlike a task, a writer need not own the name of its host.
+    #[serde(default)]
+    pub is_written: bool,
     /// The saved paths, which may have wildcards.
     pub paths: Vec<PathBuf>,
     pub scope: Option<Scope>,
@@ -127,6 +130,7 @@ impl SavedFiles {
             snapshot: name.clone(),
             host,
             certificate: manifest.certificate,
+            is_written: manifest.is_written(),
             paths,
             scope,
             flaw,

@@ -1,7 +1,7 @@
 //! Tells this host from others, also from those that have its name.
 //!
-//! Another host of this name is known only where a mount here was refused its backups. Another
-//! certificate or domain proves nothing: one machine can have several, and can be renamed.
+//! A reinstalled host looks like another of its name, so a restore treats the two alike. A run
+//! loses nothing, and is refused only where a mount here was refused the backups of that name.
 
 use crate::admin::{Daemon, ReadHeader, Verb, find_mount};
 use crate::backup::model::identity::{IdentifiedHost, Identity};
@@ -9,6 +9,7 @@ use crate::backup::restore::{Details, SourceHost};
 use crate::backup::run::NodeStatus;
 use crate::cluster::Status;
 use crate::error::Error;
+use crate::node::Binding;
 use crate::util::machine;
 use serde_json::{Value, json};
 use std::cell::LazyCell;
@@ -27,7 +28,8 @@ pub(super) fn check_runs_here(daemon: &Daemon, node: &str) -> Result<(), Error> 
     let Daemon::Remote(_, certificate) = daemon else { return Ok(()) };
     let name = &certificate.subject().name;
 
-    if known_namesake(daemon, node, name).is_none() {
+    let is_elsewhere = |host: IdentifiedHost| host.name == *name && !runs_here(daemon, &host);
+    if !(node_host(daemon, node).is_some_and(is_elsewhere) && was_refused(name)) {
         return Ok(());
     }
     Err(Error::Other(format!(
@@ -55,46 +57,56 @@ pub(super) fn mismatch(
     let here = this_host(daemon)?;
     let node = &header.manifest.host;
 
-    let namesake = LazyCell::new(|| known_namesake(daemon, node, &here.name));
+    let owner = LazyCell::new(|| local_owner(daemon, node, &here.name));
     for source in &details.sources {
         let name = match &source.host {
             SourceHost::Named(name) => name.clone(),
             SourceHost::Unrecorded { writer } => unrecorded_host(daemon, header, &here, writer)?,
-            SourceHost::Hostname(name) => match here.differs_from_restic(name) {
-                None => continue,
-                mismatch => return Ok(mismatch),
-            },
+            SourceHost::Hostname(name) => {
+                match here.differs_from_restic(name, &machine::full_name()) {
+                    None => continue,
+                    mismatch => return Ok(mismatch),
+                }
+            }
         };
         if name != here.name {
             return Ok(here.differs_from(&name));
         }
 
-        if is_of_namesake(source.certificate, identity(daemon), || *namesake) {
-            return Ok(Some(format!(
-                "the files are those of another host that is also named {name}"
-            )));
+        let own = if here.is_replica { Identity::Replica } else { identity(daemon) };
+        if !is_own(source.certificate, source.is_written, own, || *owner) {
+            let can_be_given =
+                source.certificate.is_some() && !source.is_written && !here.is_replica;
+            return Ok(Some(namesake_sentence(&name, can_be_given)));
         }
     }
     Ok(None)
 }
 
-/// Returns whether a snapshot under the name of this host, whose identity is `own`, is another's.
-/// One without a `certificate` is of a replica, or of a release up to 0.1.8.
-fn is_of_namesake(
+/// Returns whether a snapshot under the name of this host is known to be its own. One without a
+/// `certificate` is of a replica, or of a release up to 0.1.8. `owner` returns the certificate that
+/// runs backups under that name, if it is on this host.
+fn is_own(
     certificate: Option<u64>,
+    is_written: bool,
     own: Identity,
-    namesake: impl FnOnce() -> Option<Identity>,
+    owner: impl FnOnce() -> Option<u64>,
 ) -> bool {
-    match certificate {
-        Some(number) => Identity::Certificate(number) != own && namesake().is_some(),
-        None => namesake() == Some(Identity::Replica),
-    }
+    // The name passes from one certificate to the next only when an operator frees it.
+    certificate.map_or(Identity::Replica, Identity::Certificate) == own
+        || owner().is_some_and(|owner| !is_written || certificate == Some(owner))
 }
 
-/// Returns the host that runs `node`, if it is known to be another one that also has `name`.
-fn known_namesake(daemon: &Daemon, node: &str, name: &str) -> Option<Identity> {
-    let host = node_host(daemon, node)?;
-    (host.name == name && !runs_here(daemon, &host) && was_refused(name)).then_some(host.identity)
+/// Returns the certificate that runs `node` as `name`, if this host is known to have it.
+fn local_owner(daemon: &Daemon, node: &str, name: &str) -> Option<u64> {
+    let host = node_host(daemon, node).filter(|host| host.name == name)?;
+    let Identity::Certificate(number) = host.identity else { return None };
+
+    let has_it = |it: &Status| {
+        it.name == name && it.session.as_ref().is_some_and(|it| host.sessions.contains(it))
+    };
+    (identity(daemon) == host.identity || local_daemons(daemon).iter().any(has_it))
+        .then_some(number)
 }
 
 /// Returns whether a mount here was refused the backups of `name`.
@@ -132,19 +144,28 @@ impl Host {
         (other != self.name).then(|| sentence(other, &self.name))
     }
 
-    fn differs_from_restic(&self, stated: &str) -> Option<String> {
-        let own = machine::full_name();
+    /// restic states the full host name, unless it was told a short one.
+    fn differs_from_restic(&self, stated: &str, full_name: &str) -> Option<String> {
+        let short_name = full_name.split('.').next().unwrap_or_default();
+        let names = [full_name, short_name, &self.name];
 
-        match compare_names(stated, &own) {
-            Likeness::OtherDomain if was_refused(&self.name) => Some(sentence(stated, &own)),
-            Likeness::OtherDomain | Likeness::Same => None,
-            Likeness::Different => self.differs_from(stated),
-        }
+        let is_own = names.iter().any(|name| name.eq_ignore_ascii_case(stated));
+        (!is_own).then(|| sentence(stated, full_name))
     }
 }
 
 fn sentence(other: &str, own: &str) -> String {
     format!("the files are those of {other}, but this is {own}")
+}
+
+fn namesake_sentence(name: &str, can_be_given: bool) -> String {
+    let sentence = format!("the files were saved as {name}, but not with this host's certificate");
+    let file = Binding::file_name(name);
+
+    match can_be_given {
+        true => format!("{sentence} (removing /backup/strategy/{file} frees that name)"),
+        false => sentence,
+    }
 }
 
 fn this_host(daemon: &Daemon) -> Result<Host, Error> {
@@ -188,60 +209,42 @@ fn identity(daemon: &Daemon) -> Identity {
     }
 }
 
-#[derive(Debug, PartialEq)]
-enum Likeness {
-    Same,
-    OtherDomain,
-    Different,
-}
-
-/// Compares two host names as far as both go.
-fn compare_names(one: &str, other: &str) -> Likeness {
-    let mut labels = one.split_terminator('.').zip(other.split_terminator('.'));
-    let agree = |(one, other): (&str, &str)| one.eq_ignore_ascii_case(other);
-
-    if !labels.next().is_some_and(agree) {
-        Likeness::Different
-    } else if labels.all(agree) {
-        Likeness::Same
-    } else {
-        Likeness::OtherDomain
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_a_namesakes_only_if_that_is_known() {
-        let own = Identity::Certificate(1);
-        let other = Some(Identity::Certificate(2));
+    fn a_snapshot_is_this_hosts_only_if_that_is_known() {
+        let (observer, replica) = (Identity::Certificate(1), Identity::Replica);
 
-        for (situation, certificate, namesake, expected) in [
-            ("this host has made it", Some(1), other, false),
-            ("the namesake has made it", Some(2), other, true),
-            ("this host may have several certificates", Some(2), None, false),
-            ("a replica has the name", None, Some(Identity::Replica), true),
-            ("a former owner of the name may have made it with 0.1.8", None, other, false),
+        for (situation, certificate, is_written, own, owner, expected) in [
+            ("this certificate has made it", Some(1), false, observer, None, true),
+            ("another has made it", Some(2), false, observer, None, false),
+            ("this host was given the name", Some(2), false, observer, Some(1), true),
+            ("a writer never had the name", Some(2), true, observer, Some(1), false),
+            ("this host's other certificate wrote it", Some(2), true, observer, Some(2), true),
+            ("this replica has made it", None, true, replica, None, true),
+            ("an observer had this replica's name", Some(2), false, replica, None, false),
+            ("a replica has the name", None, false, observer, None, false),
+            ("the name's owner ran 0.1.8", None, false, observer, Some(1), true),
         ] {
-            assert_eq!(is_of_namesake(certificate, own, || namesake), expected, "{situation}");
+            assert_eq!(is_own(certificate, is_written, own, || owner), expected, "{situation}");
         }
     }
 
     #[test]
-    fn host_names_are_compared_as_far_as_both_go() {
-        for (one, other, expected) in [
-            ("db1", "db1", Likeness::Same),
-            ("db1", "db1.east.example.org", Likeness::Same),
-            ("DB1.east", "db1.east.example.org.", Likeness::Same),
-            ("db1.east.example.org", "db1.west.example.org", Likeness::OtherDomain),
-            ("db1.east", "db2.east", Likeness::Different),
-            ("db1", "db10", Likeness::Different),
-            ("", "db1", Likeness::Different),
+    fn another_full_name_is_another_host() {
+        let here = Host { name: "shop".into(), is_replica: false };
+
+        for (stated, full_name, is_own) in [
+            ("DB1.east.example.org", "db1.east.example.org", true),
+            ("db1", "db1.east.example.org", true),
+            ("shop", "db1", true),
+            ("db1.west.example.org", "db1.east.example.org", false),
+            ("db1.west.example.org", "db1", false),
+            ("db10", "db1", false),
         ] {
-            assert_eq!(compare_names(one, other), expected, "{one} and {other}");
-            assert_eq!(compare_names(other, one), expected, "{other} and {one}");
+            assert_eq!(here.differs_from_restic(stated, full_name).is_none(), is_own, "{stated}");
         }
     }
 }

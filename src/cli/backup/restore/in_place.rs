@@ -240,8 +240,8 @@ fn check_host(
 ) -> Result<(), Error> {
     let Some(mismatch) = this_host::mismatch(daemon, header, details)? else { return Ok(()) };
     let message = format!(
-        "{mismatch}: run the command there, give another DEST, or add --allow-other-host to \
-         restore into this host's own {}",
+        "{mismatch}. If that is another host, run the command there, or give another DEST. If this \
+         host replaces it, or was renamed, add --allow-other-host to restore into its own {}",
         top.display()
     );
 

@@ -14,6 +14,8 @@ echo west >west.srv/app/f
 fails_with --name on west "${schedule[@]}"
 on west keepfs backup run db1
 never is_refused west
+fails_with .observer-db1 on west "${restore[@]}"
+holds west.srv/app/f west
 retire west
 
 machine west db1.west.test --backups
@@ -72,6 +74,7 @@ soon on east keepfs backup run db1
 # A reinstalled host gets the name once the operator says so, even if the old one has just died.
 machine new db1.north.test --backups
 is_refused new
+fails_with 'If this host replaces it' on new "${restore[@]}"
 kill -KILL "${pid[east]}"
 rm o/backup/strategy/.observer-db1
 soon not is_refused new
@@ -83,13 +86,13 @@ machine east db1.east.test --backups
 is_refused east
 on east "${restore[@]}"
 
-# restic records the full name. A host that has its short name may have changed its domain.
+# restic records the full name.
 mkdir $nodes/clients
 KEEPFS_RESTIC_LISTEN=8000 relaunch
 mount --bind east.srv /srv
 as_client clients backup --host db1.west.test /srv/app
 soon fails_with 'those of db1.west.test' on east keepfs backup restore clients:/srv/app --in-place
-soon on new keepfs backup restore clients:/srv/app --in-place
+soon fails_with 'those of db1.west.test' on new keepfs backup restore clients:/srv/app --in-place
 for name in db1 db1.east.test; do
     mkdir $nodes/$name-client
     as_client $name-client backup --host $name /srv/app
