@@ -49,10 +49,9 @@ pub(super) fn fill(
         };
         let why = format!("{path}: {why}; {outcome}");
         reports.push(Skipped {
-            snapshot: source.name.clone(),
-            why,
             unreadable: true,
             gap: Some(path.clone()),
+            ..Skipped::new(&source.name, why)
         });
     }
     Ok(reports)

@@ -88,13 +88,25 @@ impl Provenance {
 
     /// Returns one sentence for each skipped snapshot.
     pub fn skipped_lines(&self) -> Vec<String> {
-        let named = self.skipped.iter().map(|it| {
+        let named = self.skipped.iter().filter(|it| !it.is_remark).map(|it| {
             let part = if it.gap.is_some() { "one entry of " } else { "" };
             format!("{part}{}: {}", it.snapshot, it.why)
         });
         let more = format!("{} more snapshots; see `keepfs backup list`", self.more_skipped);
         let lines = named.chain((self.more_skipped > 0).then_some(more));
         lines.map(|line| line.replace(char::is_control, "?")).collect()
+    }
+
+    /// Returns one sentence for each remark on the files of the snapshots that are used.
+    pub fn remark_lines(&self) -> impl Iterator<Item = String> {
+        let remarks = self.skipped.iter().filter(|it| it.is_remark);
+        remarks.map(|it| format!("in {}, {}", it.snapshot, it.why).replace(char::is_control, "?"))
+    }
+
+    /// Returns what a command says about the skipped snapshots, and the remarks.
+    pub fn messages(&self) -> impl Iterator<Item = String> {
+        let skipped = self.skipped_lines().into_iter().map(|line| format!("skipped {line}"));
+        skipped.chain(self.remark_lines())
     }
 
     /// Returns one line for each used snapshot.

@@ -27,11 +27,15 @@ pub(crate) struct Skipped {
     /// The one entry that is skipped, if the rest of the snapshot is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gap: Option<String>,
+    /// Whether it only tells what a failure has done to the files of a snapshot that is used.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_remark: bool,
 }
 
 impl Skipped {
     pub(super) fn new(snapshot: &str, why: String) -> Skipped {
-        Skipped { snapshot: snapshot.to_owned(), why, unreadable: false, gap: None }
+        let snapshot = snapshot.to_owned();
+        Skipped { snapshot, why, unreadable: false, gap: None, is_remark: false }
     }
 
     pub(super) fn unreadable(snapshot: &str, error: &Error) -> Skipped {
@@ -270,6 +274,7 @@ impl Searcher<'_> {
         let skip = |it: remarks::Sentence| Skipped {
             gap: it.path,
             unreadable: it.is_loss,
+            is_remark: true,
             ..Skipped::new(name, it.text)
         };
         let all = match remarks::on(self.target, manifest, reader) {

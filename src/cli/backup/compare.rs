@@ -59,9 +59,7 @@ pub struct FindArgs {
 pub fn diff(daemon: &Daemon, args: &DiffArgs, json: bool) -> Result<bool, Error> {
     let arguments = json!({"target": args.old, "new": args.new});
     let (DiffHeader { old, new }, mut body) = daemon.request_stream(Verb::BackupDiff, arguments)?;
-    for line in old.skipped_lines().iter().chain(&new.skipped_lines()) {
-        print_error(format!("skipped {line}"));
-    }
+    old.messages().chain(new.messages()).for_each(print_error);
     let (mut added, mut removed, mut changed) = (0_u64, 0_u64, 0_u64);
     let is_complete = print_events(&mut body, |_, difference| {
         match difference.kind {

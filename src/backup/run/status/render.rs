@@ -119,6 +119,7 @@ pub fn restore_report(
     };
     provenance.used.iter().for_each(|used| line(&mut text, "snapshot", &used.snapshot));
     provenance.skipped_lines().iter().for_each(|skipped| line(&mut text, "skipped", skipped));
+    provenance.remark_lines().for_each(|remark| line(&mut text, "warning", remark));
     line(&mut text, "entries", restored.entries);
     line(&mut text, "size", ByteSize(restored.bytes));
     owners.changed().take(MISSING_MAX).for_each(|changed| line(&mut text, "owner", changed));
