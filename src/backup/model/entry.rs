@@ -9,6 +9,9 @@ use bincode::{Decode, Encode};
 
 /// The mode of a directory above the backed-up paths, for which none was saved.
 pub(crate) const ANCESTOR_MODE: u32 = 0o755;
+/// The attributes in which Linux keeps an entry's ACL, and the one that new entries inherit.
+pub(crate) const ACCESS_ACL: &str = "system.posix_acl_access";
+pub(crate) const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 /// The metadata of one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +99,12 @@ impl<Context> Decode<Context> for Entry {
 
 bincode::impl_borrow_decode!(Entry);
 
+/// Returns the mode for an entry that loses its ACL. The bits for the group and for others would
+/// admit users whom the ACL kept out.
+pub(crate) fn without_shared_rights(mode: u32) -> u32 {
+    mode & !0o077
+}
+
 /// Returns whether `name` is a valid file name.
 ///
 /// A holder of the repository's key can craft other names, which would escape the restore
@@ -114,12 +123,15 @@ pub struct StoredEntry {
     pub pieces: Vec<FileId>,
     /// The [`hash_of_lengths`] of a file with several blobs, if keepfs stored it.
     pub lengths: Option<FileId>,
+    /// Whether the file is known to have had no holes.
+    pub is_dense: bool,
 }
 
 impl StoredEntry {
     /// Returns a directory for the tree blob `tree`, without the metadata that its parent records.
     pub fn directory(tree: FileId) -> StoredEntry {
-        StoredEntry { entry: Entry::root(), links: 1, pieces: vec![tree], lengths: None }
+        let pieces = vec![tree];
+        StoredEntry { entry: Entry::root(), links: 1, pieces, lengths: None, is_dense: false }
     }
 }
 

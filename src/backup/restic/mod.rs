@@ -58,6 +58,7 @@
 
 mod clamp_times;
 mod crypto;
+mod density;
 mod index;
 mod keys;
 mod pack;

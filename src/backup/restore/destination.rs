@@ -1,6 +1,6 @@
 //! Prepares the directory that a tree is restored into.
 
-use crate::backup::model::entry::Entry;
+use crate::backup::model::entry::{ACCESS_ACL, DEFAULT_ACL, Entry};
 use crate::error::Error;
 use crate::util::daemon_directory;
 use rustix::fs::{CWD, Dir, Mode, OFlags, fchmod, fchown, fgetxattr, fremovexattr, fstat, openat};
@@ -13,7 +13,7 @@ use std::path::Path;
 
 /// The only entry of a new filesystem.
 pub const LOST_AND_FOUND: &str = "lost+found";
-const ACLS: [&str; 2] = ["system.posix_acl_access", "system.posix_acl_default"];
+const ACLS: [&str; 2] = [ACCESS_ACL, DEFAULT_ACL];
 /// The kernel's limit for an attribute's value, in bytes.
 const ATTRIBUTE_MAX: usize = 64 << 10;
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC).union(OFlags::RDONLY);

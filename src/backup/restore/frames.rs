@@ -12,6 +12,9 @@ use std::io::{self, ErrorKind, Read, Write};
 pub enum Frame {
     /// Starts an entry. All frames up to the matching `End` belong to it.
     Entry(Entry),
+    /// The current file has no holes: its zeros are allocated too. This precedes its data. Only a
+    /// receiver that asks for holes gets it.
+    Dense,
     /// The next bytes of the current file.
     Data(Vec<u8>),
     /// This many zeros in the current file. Only a receiver that asks for holes gets it.
@@ -24,7 +27,7 @@ pub enum Frame {
 }
 
 /// A [`Frame`] as it is encoded, from borrowed parts or into owned ones. A hole is a loss without a
-/// reason.
+/// reason, and [`Frame::Dense`] is an empty hole.
 #[derive(Encode, Decode)]
 enum WireFrame<Metadata, Content, Text> {
     Entry(Metadata),
@@ -39,6 +42,7 @@ impl Frame {
         let wire = match self {
             Frame::Entry(entry) => WireFrame::Entry(entry),
             Frame::Data(data) => WireFrame::Data(data),
+            Frame::Dense => WireFrame::Lost { bytes: 0, why: "" },
             Frame::Hole(bytes) => WireFrame::Lost { bytes: *bytes, why: "" },
             Frame::Lost { bytes, why } => WireFrame::Lost { bytes: *bytes, why: why.as_str() },
             Frame::End => WireFrame::End,
@@ -66,6 +70,7 @@ pub fn receive(mut from: &mut dyn Read) -> io::Result<Frame> {
     Ok(match wire {
         WireFrame::Entry(entry) => Frame::Entry(entry),
         WireFrame::Data(data) => Frame::Data(data),
+        WireFrame::Lost { bytes: 0, why } if why.is_empty() => Frame::Dense,
         WireFrame::Lost { bytes, why } if why.is_empty() => Frame::Hole(bytes),
         WireFrame::Lost { bytes, why } => Frame::Lost { bytes, why },
         WireFrame::End => Frame::End,
@@ -95,6 +100,7 @@ mod tests {
             (Frame::Entry(named.without_owner_names()), [start, b"\x01\x01a\x01v"].concat()),
             (Frame::Entry(named), with_names),
             (Frame::Data(b"x".to_vec()), b"\x01\x01x".to_vec()),
+            (Frame::Dense, b"\x02\0\0".to_vec()),
             (Frame::Hole(5), b"\x02\x05\0".to_vec()),
             (Frame::Lost { bytes: 5, why: "y".into() }, b"\x02\x05\x01y".to_vec()),
             (Frame::End, b"\x03".to_vec()),

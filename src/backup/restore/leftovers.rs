@@ -112,7 +112,7 @@ impl Sweep<'_> {
                 }
                 // Nothing is known about the contents of this directory.
                 (Frame::Lost { .. }, level) => *level = None,
-                (Frame::Data(_) | Frame::Hole(_), _) => {}
+                (Frame::Dense | Frame::Data(_) | Frame::Hole(_), _) => {}
                 (Frame::End, _) => open.pop().flatten().into_iter().for_each(|it| sweeper.end(it)),
             }
         }

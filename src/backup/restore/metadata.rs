@@ -1,6 +1,8 @@
 //! Restores the metadata of an entry: owner, extended attributes, mode and modification time.
 
-use crate::backup::model::entry::{ANCESTOR_MODE, Entry, EntryKind};
+use crate::backup::model::entry::{
+    ACCESS_ACL, ANCESTOR_MODE, Entry, EntryKind, without_shared_rights,
+};
 use crate::tree::FENCE_XATTR;
 use rustix::fs::{
     AtFlags, CWD, Mode, Timespec, Timestamps, UTIME_OMIT, XattrFlags, chmodat, setxattr, utimensat,
@@ -27,15 +29,21 @@ pub fn apply_metadata(path: &Path, entry: &Entry, is_root: bool) -> Result<(), S
     if let (true, Some((user, group))) = (is_root, entry.owner) {
         attempt("owner", chown(path, Some(user), Some(group)));
     }
+
+    let mut mode = entry.mode.unwrap_or(ANCESTOR_MODE);
     for (name, value) in entry.attributes.iter().filter(|it| it.0.as_bytes() != FENCE_XATTR) {
         if !is_root && ROOT_ONLY_XATTRS.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
         let set = setxattr(path, name.as_str(), value, XattrFlags::empty());
+        if set.is_err() && name == ACCESS_ACL {
+            mode = without_shared_rights(mode);
+        }
         attempt(&format!("attribute {name}"), set.map_err(io::Error::from));
     }
+
     if !matches!(entry.kind, EntryKind::Link(_)) {
-        let mode = Mode::from_raw_mode(entry.mode.unwrap_or(ANCESTOR_MODE));
+        let mode = Mode::from_raw_mode(mode);
         attempt("mode", chmodat(CWD, path, mode, AtFlags::empty()).map_err(io::Error::from));
     }
     if let Some((seconds, nanos)) = entry.modified {

@@ -56,7 +56,7 @@ pub(crate) use dumps::Dump;
 pub(crate) use in_place::InPlace;
 pub(crate) use leftovers::{Fate, Leftover, Sweep, SweepMode};
 pub(crate) use overwrite::{Action, Overwrite};
-pub(crate) use owners::Owners;
+pub(crate) use owners::{Mapping, Owners};
 pub(crate) use restorer::Restore;
 pub(crate) use select::{RestoreFilter, SelectedTarget};
 pub(crate) use target::descend;

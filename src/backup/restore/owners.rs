@@ -2,15 +2,32 @@
 
 use crate::backup::model::entry::Entry;
 use crate::backup::model::owner_names::OwnerNames;
-use nix::unistd::{Gid, Group, Uid, User};
+use crate::error::Error;
+use crate::util::escape;
+use nix::unistd::{Gid, Group, Uid, User, geteuid};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// The most owners that a refusal names.
+const NAMED_MAX: usize = 5;
+
+/// Which ids the entries get.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Mapping {
+    /// The saved ones, provided that none has another name here.
+    #[default]
+    Unchosen,
+    /// Those that the saved names have here.
+    ByName,
+    /// The saved ones, whoever has them here.
+    ByNumber,
+}
+
 /// The owners that one restore has met.
 #[derive(Default)]
 pub(crate) struct Owners {
-    by_name: bool,
+    mapping: Mapping,
     entries_with_acls: u64,
     /// `None` if the name has the saved id here.
     seen: BTreeMap<SavedOwner, Option<ChangedOwner>>,
@@ -37,7 +54,7 @@ pub(crate) struct ChangedOwner {
     saved: SavedOwner,
     /// The id that the name has here.
     id: Option<u32>,
-    /// The name that the saved id has here.
+    /// The other name that the saved id has here.
     saved_id_is: Option<String>,
     /// Whether its entries get `id` in place of the saved one.
     mapped: bool,
@@ -45,30 +62,54 @@ pub(crate) struct ChangedOwner {
 }
 
 impl Owners {
-    /// With `by_name`, entries get the ids that their owners' names have on this host.
-    pub fn new(by_name: bool) -> Owners {
-        Owners { by_name, ..Owners::default() }
+    pub fn new(mapping: Mapping) -> Owners {
+        Owners { mapping, ..Owners::default() }
     }
 
-    /// Takes the names out of `entry`, and leaves the ids that it is restored with.
-    pub(super) fn resolve(&mut self, entry: &mut Entry) {
+    /// Takes the names out of `entry`, and leaves the ids that it is restored with. Returns `false`
+    /// if that would give it to another user or group.
+    pub fn resolve(&mut self, entry: &mut Entry) -> bool {
         let has_acl = entry.attributes.iter().any(|(name, _)| name.starts_with("system.posix_acl"));
         self.entries_with_acls += u64::from(has_acl);
 
         let OwnerNames { user, group } = std::mem::take(&mut entry.owner_names);
-        if let Some((uid, gid)) = entry.owner {
-            entry.owner = Some((self.id(Kind::User, user, uid), self.id(Kind::Group, group, gid)));
-        }
+        let Some((saved_uid, saved_gid)) = entry.owner else { return true };
+        let uid = self.id(Kind::User, user, saved_uid);
+        let gid = self.id(Kind::Group, group, saved_gid);
+
+        entry.owner = Some((uid.unwrap_or(saved_uid), gid.unwrap_or(saved_gid)));
+        uid.is_some() && gid.is_some()
     }
 
-    fn id(&mut self, kind: Kind, name: Option<String>, saved_id: u32) -> u32 {
-        let Some(name) = name else { return saved_id };
+    /// Returns `None` if the id is refused.
+    fn id(&mut self, kind: Kind, name: Option<String>, saved_id: u32) -> Option<u32> {
+        let Some(name) = name else { return Some(saved_id) };
+        let by_name = self.mapping == Mapping::ByName;
         let seen = self.seen.entry(SavedOwner { kind, name, saved_id });
-        let changed = seen.or_insert_with_key(|saved| ChangedOwner::look_up(saved, self.by_name));
-        let Some(changed) = changed else { return saved_id };
+        let changed = seen.or_insert_with_key(|saved| ChangedOwner::look_up(saved, by_name));
+        let Some(changed) = changed else { return Some(saved_id) };
 
         changed.entries += 1;
-        changed.id.filter(|_| changed.mapped).unwrap_or(saved_id)
+        let id = changed.id.filter(|_| changed.mapped).unwrap_or(saved_id);
+        (!changed.is_refused(self.mapping)).then_some(id)
+    }
+
+    /// Fails if one of the entries so far would go to another user or group.
+    pub fn check(&self) -> Result<(), Error> {
+        let refused = self.changed().filter(|changed| changed.is_refused(self.mapping));
+        let named = Vec::from_iter(refused.take(NAMED_MAX).map(ChangedOwner::conflict));
+        if named.is_empty() {
+            return Ok(());
+        }
+
+        let remedy = match self.mapping {
+            Mapping::ByName => "create the saved names here, or use",
+            _ => "use `keepfs backup restore` with --owners-by-name for this host's ids, or with",
+        };
+        Err(Error::Other(format!(
+            "files would go to other owners ({}): {remedy} --owners-by-number for the saved ids",
+            named.join("; ")
+        )))
     }
 
     pub fn changed(&self) -> impl Iterator<Item = &ChangedOwner> {
@@ -77,14 +118,14 @@ impl Owners {
 
     /// Returns `false` if owners were to be mapped by name, and this host lacks one of the names.
     pub fn is_complete(&self) -> bool {
-        !self.by_name || self.changed().all(|changed| changed.mapped)
+        self.mapping != Mapping::ByName || self.changed().all(|changed| changed.mapped)
     }
 
     /// Returns a warning if ids seem to differ here, and ACLs were restored. A snapshot has no
     /// names for the ids in those.
     pub fn acl_warning(&self) -> Option<String> {
         let count = self.entries_with_acls;
-        let ids_differ = self.by_name || self.changed().next().is_some();
+        let ids_differ = self.mapping == Mapping::ByName || self.changed().next().is_some();
 
         (count > 0 && ids_differ).then(|| {
             format!(
@@ -93,13 +134,25 @@ impl Owners {
         })
     }
 
-    /// Returns whether mapping by name would have changed an owner.
+    /// Returns whether mapping by name would have changed an owner, and the user has not chosen.
     pub fn could_map(&self) -> bool {
-        self.changed().any(|changed| changed.id.is_some() && !changed.mapped)
+        self.mapping == Mapping::Unchosen && self.changed().any(|changed| changed.id.is_some())
     }
 }
 
 impl ChangedOwner {
+    /// Only root gives files away. Other users get them themselves.
+    fn is_refused(&self, mapping: Mapping) -> bool {
+        let goes_to_another = self.saved_id_is.is_some() && !self.mapped;
+        goes_to_another && mapping != Mapping::ByNumber && geteuid().is_root()
+    }
+
+    fn conflict(&self) -> String {
+        let SavedOwner { kind, name, saved_id } = &self.saved;
+        let other = self.saved_id_is.as_deref().unwrap_or_default();
+        format!("the {kind} {} had the id {saved_id}, which is {other} here", escape::line(name))
+    }
+
     fn look_up(saved: &SavedOwner, by_name: bool) -> Option<ChangedOwner> {
         let id = match saved.kind {
             Kind::User => User::from_name(&saved.name).ok().flatten().map(|it| it.uid.as_raw()),
@@ -116,17 +169,22 @@ impl ChangedOwner {
         Some(ChangedOwner {
             saved: saved.clone(),
             id,
-            saved_id_is: saved_id_is.ok().flatten(),
+            saved_id_is: saved_id_is.ok().flatten().filter(|other| *other != saved.name),
             mapped: by_name && id.is_some(),
             entries: 0,
         })
     }
 }
 
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Kind::User { "user" } else { "group" })
+    }
+}
+
 impl fmt::Display for ChangedOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ChangedOwner { saved: SavedOwner { kind, name, saved_id }, entries, .. } = self;
-        let kind = if *kind == Kind::User { "user" } else { "group" };
         write!(f, "the {kind} {name} had the id {saved_id}, and ")?;
 
         match self.id {

@@ -278,11 +278,12 @@ impl<'a, P: Placement> Restorer<'a, P> {
         let is_end = frame == Frame::End;
         let result = match frame {
             Frame::Entry(entry) => self.start(entry),
-            Frame::Data(data) => self.write(&data),
-            Frame::Hole(bytes) => {
-                self.skip_hole(bytes);
+            Frame::Dense => self.write(0, |writer| {
+                writer.is_dense = true;
                 Ok(())
-            }
+            }),
+            Frame::Data(data) => self.write(data.len() as u64, |writer| writer.append(&data)),
+            Frame::Hole(bytes) => self.write(bytes, |writer| writer.append_zeros(bytes)),
             Frame::Lost { bytes, why } => self.lose(bytes, why),
             Frame::End => self.end(),
         };
@@ -326,7 +327,11 @@ impl<'a, P: Placement> Restorer<'a, P> {
             Some(OpenEntry::Planned) if is_name(&entry.name) => true,
             Some(_) => return Err(io::Error::other("its name is not a valid file name")),
         };
-        self.settings.owners.resolve(&mut entry);
+        // The check before the restore has not seen the parents, nor a snapshot made since.
+        if !self.settings.owners.resolve(&mut entry) && !self.settings.is_dry_run {
+            self.settings.owners.check().map_err(io::Error::other)?;
+        }
+
         let path = &self.outcome.path;
         if !is_planned && self.placement.spares(path, &entry) {
             return Ok(OpenEntry::Skipped);
@@ -428,20 +433,18 @@ impl<'a, P: Placement> Restorer<'a, P> {
         }
     }
 
-    fn write(&mut self, data: &[u8]) -> io::Result<()> {
-        (self.settings.options.progress)(data.len() as u64);
+    /// Calls `step`, which adds `bytes`, if a file is being written.
+    fn write(
+        &mut self,
+        bytes: u64,
+        step: impl FnOnce(&mut SparseWriter) -> io::Result<()>,
+    ) -> io::Result<()> {
+        (self.settings.options.progress)(bytes);
         let Some(open) = self.open.last_mut() else { return Ok(()) };
         let OpenEntry::File(file) = open else { return Ok(()) };
 
         // Dropping the file removes its part, which could be mistaken for the whole.
-        file.writer.append(data).inspect_err(|_| *open = OpenEntry::Skipped)
-    }
-
-    fn skip_hole(&mut self, bytes: u64) {
-        if let Some(OpenEntry::File(file)) = self.open.last_mut() {
-            (self.settings.options.progress)(bytes);
-            file.writer.skip_hole(bytes);
-        }
+        step(&mut file.writer).inspect_err(|_| *open = OpenEntry::Skipped)
     }
 
     fn lose(&mut self, bytes: u64, why: String) -> io::Result<()> {

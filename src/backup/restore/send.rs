@@ -132,6 +132,10 @@ impl Walker<'_> {
     }
 
     fn file(&mut self, found: &StoredEntry, depth: Depth) -> io::Result<()> {
+        if found.is_dense && matches!(self.format.holes, Holes::AsLength) {
+            (self.visit)(&Frame::Dense)?;
+        }
+
         let mut left = found.entry.size;
         for run in found.pieces.chunk_by(|one, next| *one == HOLE_BLOB && one == next) {
             let blob = &run[0];

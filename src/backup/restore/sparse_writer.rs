@@ -1,9 +1,10 @@
-//! Writes a restored file sparsely: blocks of zeros become holes.
+//! Writes a restored file. Blocks of zeros become holes, unless the file is known to have had none.
 
 use crate::backup::file_id::{FileId, Hasher};
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::io::Errno;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 
 /// The granularity of holes, in bytes.
@@ -13,6 +14,8 @@ const ZEROS: [u8; BLOCK] = [0; BLOCK];
 /// A sequential writer for one new file.
 pub struct SparseWriter {
     pub file: File,
+    /// Whether zeros are allocated too. A swap file must have no holes.
+    pub is_dense: bool,
     /// The offset of the next byte.
     offset: u64,
     /// The number of lost bytes. A loss of unknown length counts as 1.
@@ -26,10 +29,11 @@ impl SparseWriter {
     /// Creates a writer for an empty file. With `hashes`, it also computes the SHA-256 of the data.
     pub fn new(file: File, hashes: bool) -> SparseWriter {
         let (offset, lost, loss_reason) = (0, 0, String::new());
-        SparseWriter { file, offset, lost, loss_reason, hash: hashes.then(Hasher::default) }
+        let hash = hashes.then(Hasher::default);
+        SparseWriter { file, is_dense: false, offset, lost, loss_reason, hash }
     }
 
-    /// Appends `data`, skipping the blocks that are all zero.
+    /// Appends `data`. In a file that is not dense, it skips the blocks that are all zero.
     pub fn append(&mut self, data: &[u8]) -> io::Result<()> {
         self.hash.iter_mut().for_each(|hash| hash.update(data));
         // Write each run of non-zero blocks with one call. Blocks are aligned to the file offset.
@@ -38,7 +42,7 @@ impl SparseWriter {
             let inside = (self.offset + next as u64) as usize % BLOCK;
             let end = data.len().min(next + BLOCK - inside);
             let block = &data[next..end];
-            if block == &ZEROS[..block.len()] {
+            if !self.is_dense && block == &ZEROS[..block.len()] {
                 self.write_part(&data[start..next], start)?;
                 start = end;
             }
@@ -57,10 +61,26 @@ impl SparseWriter {
     }
 
     /// Appends `bytes` of zeros.
-    pub fn skip_hole(&mut self, bytes: u64) {
+    pub fn append_zeros(&mut self, bytes: u64) -> io::Result<()> {
+        if self.is_dense {
+            self.allocate(bytes)?;
+        }
+
         self.offset += bytes;
         if let Some(hash) = &mut self.hash {
             io::copy(&mut io::repeat(0).take(bytes), hash).expect("neither side can fail");
+        }
+        Ok(())
+    }
+
+    /// Allocates the next `bytes`, by writing them if the filesystem has no other way.
+    fn allocate(&mut self, bytes: u64) -> io::Result<()> {
+        match fallocate(&self.file, FallocateFlags::empty(), self.offset, bytes) {
+            Err(Errno::OPNOTSUPP) => {
+                self.file.seek(SeekFrom::Start(self.offset))?;
+                io::copy(&mut io::repeat(0).take(bytes), &mut self.file).map(drop)
+            }
+            allocated => Ok(allocated?),
         }
     }
 

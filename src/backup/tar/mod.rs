@@ -4,6 +4,7 @@
 //! The parser passes every input byte to the caller unchanged and in order, split into member data
 //! and the bytes between members. It buffers at most a few MiB, whatever sizes the headers claim.
 
+mod acl;
 pub(crate) mod header;
 pub(crate) mod pax;
 mod sparse;
@@ -196,6 +197,8 @@ impl<'a> Archive<'a> {
         target: Option<Vec<u8>>,
     ) -> io::Result<Result<Member, ArchiveEnd>> {
         let mut member = header.member(records, name, target);
+        acl::apply(&mut member, records);
+
         let has_bytes =
             matches!(member.kind, MemberKind::File | MemberKind::Label | MemberKind::Continued)
                 || header.kind == b'D';

@@ -296,7 +296,7 @@ pub fn ls(daemon: &Daemon, target: &str, recursive: bool, json: bool) -> Result<
                 ));
                 Ok(())
             }
-            Frame::Data(_) | Frame::Hole(_) => Ok(()),
+            Frame::Dense | Frame::Data(_) | Frame::Hole(_) => Ok(()),
         };
         match written.and_then(|()| if depth == 0 { out.flush() } else { Ok(()) }) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(!lost),

@@ -233,7 +233,11 @@ fn files_go_back_to_their_own_host_and_owner() {
     runs.fails(&format!("{RESTORE} web:$s --in-place"), "--allow-other-host");
     runs.sh(&format!("rm $s/one; {RESTORE} web:$s --in-place --allow-other-host; test -e $s/one"));
 
-    // On a reinstalled host, daemon has other ids and bin does not exist.
+    check_owners_on_a_reinstalled_host(&runs);
+}
+
+/// There, daemon has other ids and bin does not exist.
+fn check_owners_on_a_reinstalled_host(runs: &BackupFixture) {
     runs.sh("printf 'root:x:0:0::/:\ndaemon:x:77:78::/:\nwww:x:1:1::/:\n' | sed 's/$/false/' > $s.passwd
         printf 'root:x:0:\ndaemon:x:78:\n' > $s.group");
     let reinstalled = |flags: &str| {
@@ -241,7 +245,13 @@ fn files_go_back_to_their_own_host_and_owner() {
         format!("unshare -m sh -ec \"{mount}; {RESTORE} web:$s $s.back {flags}\" 2>&1")
     };
     let owners = || runs.sh("cd $s.back; stat -c %u:%g one sub sub/two | xargs");
-    let said = runs.sh(&reinstalled(""));
+    let refusal = "the user daemon had the id 1, which is www here";
+    runs.fails(&reinstalled(""), refusal);
+    runs.fails(&reinstalled("--in-place"), "--owners-by-name for this host's ids, or with");
+    assert!(runs.sh(&reinstalled("--dry-run")).contains(refusal));
+    runs.sh("test ! -e $s.back");
+
+    let said = runs.sh(&reinstalled("--owners-by-number"));
     let warning = "the user daemon had the id 1, and has 77 here: 2 entries keep 1, which is www";
     assert!(said.contains(warning) && said.contains("the group daemon had"), "{said}");
     assert_eq!(owners(), "1:1 1:1 2:2");
@@ -250,6 +260,12 @@ fn files_go_back_to_their_own_host_and_owner() {
     assert_eq!(owners(), "77:78 77:78 2:2");
     runs.sh(&format!("rm -r $s.back; {}", reinstalled("--owners-by-name -e two")));
     assert_eq!(runs.sh("stat -c %u:%g $s.back/one"), "77:78");
+
+    // A name that does not exist here cannot keep an id that another has.
+    runs.sh("echo guest:x:2:2::/:/false >> $s.passwd; rm -r $s.back");
+    runs.fails(&reinstalled("--owners-by-name"), "the user bin had the id 2, which is guest here");
+    runs.sh("test ! -e $s.back");
+    runs.sh(&reinstalled("--owners-by-name -e two"));
 
     // An archive has the names too.
     runs.sh("echo stream expand=tar > $a$n/strategy; tar -cC $s one > $a$n/backup; rm -r $s.back");

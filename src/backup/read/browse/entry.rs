@@ -25,7 +25,7 @@ pub fn file_type(kind: &EntryKind) -> Kind {
 }
 
 pub fn to_snapshot_entry(reader: &dyn SnapshotReader, found: StoredEntry) -> SnapshotEntry {
-    let StoredEntry { entry, links, pieces, lengths } = found;
+    let StoredEntry { entry, links, pieces, lengths, .. } = found;
     let kind = file_type(&entry.kind);
     let (device, target) = match entry.kind {
         EntryKind::Link(target) => (0, target),

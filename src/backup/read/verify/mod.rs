@@ -190,7 +190,7 @@ fn read(
                 check.iter_mut().for_each(|check| check.feed(data, progress));
                 progress.has_read(data.len() as u64);
             }
-            Frame::Hole(_) => unreachable!("a verification reads holes as data"),
+            Frame::Dense | Frame::Hole(_) => unreachable!("a verification reads holes as data"),
             Frame::Lost { why, .. } => progress.missed(&path, why),
             Frame::End => drop(path.pop()),
         }

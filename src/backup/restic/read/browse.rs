@@ -9,7 +9,7 @@ use crate::backup::model::owner_names::OwnerNames;
 use crate::backup::read::fetch::{repair_for_reopening, sync_indexes};
 use crate::backup::repository::Repository;
 use crate::backup::restic::tree::{self, ParsedNode};
-use crate::backup::restic::{file_id, read_snapshot};
+use crate::backup::restic::{density, file_id, read_snapshot};
 use crate::error::Error;
 use rustic_core::repofile::{NodeType, SnapshotFile};
 use std::os::unix::ffi::OsStrExt;
@@ -126,7 +126,8 @@ fn convert_node(ParsedNode { node, lengths, late_mtime }: ParsedNode) -> StoredE
     let entry = Entry {
         name: node.name().as_bytes().to_vec(),
         kind,
-        mode: meta.mode.map(unix_mode),
+        // restic leaves out a mode of 0. That of a directory has a bit for its type.
+        mode: meta.mode.or((!node.is_dir()).then_some(0)).map(unix_mode),
         owner: meta.uid.zip(meta.gid),
         owner_names: OwnerNames { user: saved(&meta.user), group: saved(&meta.group) },
         modified: late_mtime.or(meta.mtime.map(|at| {
@@ -142,7 +143,7 @@ fn convert_node(ParsedNode { node, lengths, late_mtime }: ParsedNode) -> StoredE
         Some(tree) => vec![file_id(&tree)],
         None => node.content.iter().flatten().map(|id| file_id(id)).collect(),
     };
-    StoredEntry { entry, links: meta.links, pieces, lengths }
+    StoredEntry { entry, links: meta.links, pieces, lengths, is_dense: density::is_dense(meta) }
 }
 
 /// Converts Go's `FileMode` to Unix permission bits.

@@ -2,6 +2,7 @@
 
 use super::tar_node::{add_attribute, go_mode};
 use crate::backup::io::mount_points;
+use crate::backup::restic::density;
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustix::fs::{FileType, lgetxattr, llistxattr};
@@ -12,6 +13,8 @@ use std::{fs, io};
 
 /// The kernel's limit for a list of attributes, and for one value.
 const XATTR_BYTES_MAX: usize = 64 << 10;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Describes an entry without its extended attributes. A trailing slash follows a link.
 pub fn node(path: &Path) -> io::Result<Node> {
@@ -27,17 +30,20 @@ pub fn node(path: &Path) -> io::Result<Node> {
     };
 
     // What changes without a change of the entry is left out, so that its tree is stored once.
-    let mtime = Timestamp::new(found.mtime(), found.mtime_nsec() as i32).ok();
     let mut meta = Metadata {
         mode: Some(go_mode(&node_type, found.mode())),
-        mtime,
-        atime: mtime,
         ctime: Timestamp::new(found.ctime(), found.ctime_nsec() as i32).ok(),
         uid: Some(found.uid()),
         gid: Some(found.gid()),
         inode: found.ino(),
         ..Metadata::default()
     };
+
+    let mtime = Timestamp::new(found.mtime(), found.mtime_nsec() as i32).ok();
+    let allocated = found.blocks().saturating_mul(STAT_BLOCK_BYTES);
+    let is_dense = found.is_file() && (1..=allocated).contains(&found.len());
+    density::set_times(&mut meta, mtime, is_dense);
+
     if !found.is_dir() {
         meta.size = found.len();
         meta.links = found.nlink();

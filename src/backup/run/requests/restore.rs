@@ -5,8 +5,8 @@ use super::local::run_with_progress;
 use super::reply::RunReply;
 use crate::backup::error::error_text;
 use crate::backup::restore::{
-    Depth, Holes, Output, Owners, Provenance, Restore, RestoreOptions, Restored, Target,
-    TargetOpener, Wanted,
+    Depth, Frame, Holes, OpenedTarget, Output, Owners, Provenance, Restore, RestoreOptions,
+    Restored, Target, TargetOpener, Wanted,
 };
 use crate::backup::run::status::files::BackupDir;
 use crate::backup::run::status::render;
@@ -119,6 +119,8 @@ fn execute(
     let target = request.target.clone().in_zone(&moment::now(), &*opener.catalog)?;
     let (mut opened, provenance) =
         opener.open_all(&target, Output::Tree, tasks, Some(Wanted::OwnerNames))?;
+    check_owners(&opened)?;
+
     opened.holes = Holes::AsLength;
     let (reader, writer) = io::pipe().map_err(Error::file("make", "a pipe"))?;
     let send = move || {
@@ -134,6 +136,20 @@ fn execute(
     let restored =
         restore.fresh(&mut BufReader::with_capacity(BUFFER_BYTES, reader), &request.dest)?;
     Ok((provenance, restored))
+}
+
+/// Fails if an entry would go to another user or group than its own.
+fn check_owners(opened: &OpenedTarget) -> Result<(), Error> {
+    let mut owners = Owners::default();
+    let mut visit = |frame: &Frame| {
+        if let Frame::Entry(entry) = frame {
+            owners.resolve(&mut entry.clone());
+        }
+        Ok(())
+    };
+
+    opened.tell(Depth::Names(usize::MAX), &mut visit).expect("only the visitor could fail");
+    owners.check()
 }
 
 /// Returns whether `path` is inside a keepfs mount. A daemon that writes to its own mount could

@@ -1,6 +1,7 @@
 //! `keepfs backup restore`: writes a snapshot that the daemon streams to disk or standard output.
 
 mod in_place;
+mod owners;
 mod summary;
 
 use super::names::{self, NodeArg};
@@ -82,7 +83,8 @@ pub struct Args {
     /// With --in-place, delete the files that the snapshot lacks. What the backup leaves out stays.
     #[arg(long, requires = "in_place")]
     delete: bool,
-    /// With --in-place, restore into PATH although it was backed up on another host.
+    /// With --in-place, restore into PATH although it was backed up on another host, or before
+    /// this one was reinstalled or renamed.
     #[arg(long, requires = "in_place")]
     allow_other_host: bool,
     /// Restore into PATH although a volume that had the files is not mounted.
@@ -92,6 +94,9 @@ pub struct Args {
     /// the saved numbers.
     #[arg(long)]
     owners_by_name: bool,
+    /// Give files the saved ids although these belong to other users or groups on this host.
+    #[arg(long, conflicts_with = "owners_by_name")]
+    owners_by_number: bool,
     /// Which existing files --in-place replaces.
     #[arg(long, value_name = "RULE", default_value = "always", requires = "in_place")]
     overwrite: Overwrite,
@@ -134,8 +139,9 @@ impl Args {
     fn request(&self, output: Output) -> Result<(Verb, Value), Error> {
         // Only root restores owners.
         let has_owners = output == Output::Tree && geteuid().is_root();
-        if self.owners_by_name && !has_owners {
-            return Err(Error::Other("--owners-by-name needs root, and a path as DEST".into()));
+        if (self.owners_by_name || self.owners_by_number) && !has_owners {
+            let by = if self.owners_by_name { "name" } else { "number" };
+            return Err(Error::Other(format!("--owners-by-{by} needs root, and a path as DEST")));
         }
         let names = has_owners.then_some(Wanted::OwnerNames);
         let details = if self.in_place { Some(Wanted::InPlace) } else { names };
@@ -173,23 +179,41 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<ExitCode, Error> 
     let output = if args.is_to_stdout() { Output::File } else { Output::Tree };
     let (verb, arguments) = args.request(output)?;
 
-    let (header, body) = match daemon.request_stream(verb, arguments.clone()) {
-        Ok(reply) => reply,
-        Err(error) => match args.is_absent(daemon) {
-            Some(true) => {
-                print_error(error);
-                return Ok(ExitCode::from(EXIT_ABSENT));
-            }
-            // The daemon has caught up to answer, and may now know a snapshot with the path.
-            Some(false) => daemon.request_stream(verb, arguments)?,
-            None => return Err(error),
-        },
+    if let Some(arguments) = owners::listing_request(args) {
+        let Some((_, mut listing)) = open(daemon, args, Verb::BackupSelect, arguments)? else {
+            return Ok(ExitCode::from(EXIT_ABSENT));
+        };
+        owners::check(args, &mut listing)?;
+    }
+    let Some((header, body)) = open(daemon, args, verb, arguments)? else {
+        return Ok(ExitCode::from(EXIT_ABSENT));
     };
 
     let is_complete = restore(daemon, args, &header, body, json)?;
     let omission = header.provenance.omission();
     omission.inspect(|it| print_error(it));
     Ok(if is_complete && omission.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the reply to a request for the target. If no snapshot has PATH, prints that instead.
+fn open(
+    daemon: &Daemon,
+    args: &Args,
+    verb: Verb,
+    arguments: Value,
+) -> Result<Option<(ReadHeader, impl Read)>, Error> {
+    match daemon.request_stream(verb, arguments.clone()) {
+        Ok(reply) => Ok(Some(reply)),
+        Err(error) => match args.is_absent(daemon) {
+            Some(true) => {
+                print_error(error);
+                Ok(None)
+            }
+            // The daemon has caught up to answer, and may now know a snapshot with the path.
+            Some(false) => daemon.request_stream(verb, arguments).map(Some),
+            None => Err(error),
+        },
+    }
 }
 
 /// Writes the frames in `body` to DEST, and returns whether they were restored completely.
@@ -294,7 +318,7 @@ fn write_to_disk<'a>(
         Error::Other("give DEST, or a PATH that was backed up from a host, as in web1:/etc".into())
     })?;
 
-    let mut owners = Owners::new(args.owners_by_name);
+    let mut owners = Owners::new(owners::mapping(args));
     let mut actions = Actions::default();
     let report = &mut |action, path: &Path| actions.add(action, path, args.dry_run);
     let restore = Restore { options, owners: &mut owners, is_dry_run: args.dry_run, report };
@@ -320,13 +344,9 @@ fn write_to_disk<'a>(
     Ok(Summary { args, header, dest, restored, actions, leftovers, owners })
 }
 
-/// Prints the skipped snapshots, with the reasons, to standard error.
+/// Prints the skipped snapshots with the reasons, and the remarks on files, to standard error.
 pub fn report_skipped(header: &ReadHeader) {
-    header
-        .provenance
-        .skipped_lines()
-        .iter()
-        .for_each(|line| print_error(format!("skipped {line}")));
+    header.provenance.messages().for_each(print_error);
 }
 
 /// Returns a progress bar for `bytes` in total, or a spinner if the total is unknown. It is drawn
@@ -369,6 +389,7 @@ fn write_to_stdout(
                 let zeros = io::copy(&mut io::repeat(0).take(bytes), &mut out);
                 written += zeros.map_err(Error::file("write", "standard output"))?;
             }
+            Frame::Dense => {}
             Frame::Lost { why, .. } => {
                 return Err(Error::Other(format!(
                     "data is lost after {}: {why}; restore into a file to get the rest",

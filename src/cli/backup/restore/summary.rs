@@ -144,7 +144,9 @@ impl Summary<'_> {
         self.owners.changed().for_each(|changed| print_error(changed.to_string()));
         self.owners.acl_warning().into_iter().for_each(print_error);
 
-        if self.owners.could_map() {
+        if let Some(refusal) = self.owners.check().err().filter(|_| self.args.dry_run) {
+            print_error(refusal);
+        } else if self.owners.could_map() {
             print_error("--owners-by-name gives files the ids that their owners have here");
         }
         if !self.owners.is_complete() {

@@ -6,7 +6,7 @@ directories 'daily 1' $all retried forgotten private
 chmod 750 $nodes/private/backup
 states() { backup list $1 --json | jq -r '.[].state' | xargs; }
 # Succeeds if the last restore has named the file $1.
-has_named() { grep -qw "$1" restore.out; }
+has_named() { grep -v skipped restore.out | grep -qw "$1"; }
 three() { echo "dump 40 >crm; pause; $1 >shop; pause; dump 40 >wiki"; }
 
 set_clock 1 2

@@ -8,6 +8,7 @@ mount --bind passwd /etc/passwd
 mkdir src
 truncate -s 1G src/sparse
 echo end >>src/sparse
+head -c 1M /dev/zero >src/dense
 chown moved src/sparse
 for host in h o; do
     node "of-$host" "full path=$work/src" $host
@@ -28,6 +29,7 @@ for pair in "${pairs[@]}"; do
         equal "$(stat -c '%u %s' back/sparse) $(tail -c 4 back/sparse)" '4322 1073741828 end'
         (($(stat -c %b back/sparse) < 100))
         equal "$(getfattr -d -m - back/sparse)" ''
+        cmp {src,back}/dense
         rm -r back
     done
 done
