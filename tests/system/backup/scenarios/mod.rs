@@ -50,6 +50,14 @@ fn only_a_path_that_is_known_to_be_absent_exits_with_66() {
     run("replica", "absent_paths");
 }
 
+/// B14, B45
+#[test]
+fn a_restore_keeps_files_private_and_allocated() {
+    if has_programs(&["restic", "bsdtar"]) {
+        run("observer", "rights_and_blocks");
+    }
+}
+
 #[test]
 fn a_command_stays_whole() {
     run("observer", "whole_commands");
