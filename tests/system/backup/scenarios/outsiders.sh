@@ -14,6 +14,7 @@ equal "$(count site)" 3
 
 cp src/f $nodes/db/backup
 cp src/f h/backup/node/own/backup
+echo "*" | tee $nodes/{db,own}/readers
 setfattr -n user.keepfs.root_squash -v 1 o
 fails_with 'Permission denied' cat h/backup/node/db/backup
 never cat h/backup/node/db/snapshots/latest/stream
