@@ -37,3 +37,15 @@ for roomy in o h; do
     cmp $roomy/backup/node/db/backup dump
     keepfs backup store files --at web -- sh -c 'cp dump "$KEEPFS_BACKUP_DIR"'
 done
+
+# Each replica has room for a small backup. A large one is sent to no replica twice.
+rm ./?.data/backup/other
+for host in o h p; do mount -o remount,size=100m $host.data/backup; done
+head -c 100M /dev/urandom >dump
+store_large() { keepfs backup store db --at web -- cat dump; }
+fails_with 'No space' store_large
+first=$(grep -l 'backup of db: no snapshot was created' [ohp].log)
+for host in o h p; do
+    [ $host.log = "$first" ] || mount -o remount,size=300m $host.data/backup
+done
+store_large

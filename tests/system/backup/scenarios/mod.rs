@@ -164,6 +164,22 @@ fn the_bucket_keeps_snapshots_of_unknown_origin() {
     }
 }
 
+/// B20
+#[test]
+fn a_replica_deletes_only_snapshots_that_were_pruned() {
+    if has_programs(&["nc"]) {
+        run("replica", "copied_snapshots");
+    }
+}
+
+/// B31
+#[test]
+fn the_restic_server_lists_snapshots_that_its_replica_lacks() {
+    if has_programs(&["curl", "restic"]) {
+        run("replica", "restic_behind");
+    }
+}
+
 /// B32
 #[test]
 fn the_bucket_keeps_snapshots_of_stock_restic() {

@@ -16,7 +16,7 @@ equal "$(through_p dump latest "$work/src/f")" older
 echo newer >src/f
 as_client web backup "$work/src" || equal $? 3
 equal "$(through_p snapshots --json | jq length)" 2
-never prints older through_p dump latest "$work/src/f"
+never through_p restore latest --target restored
 equal "$(as_client web dump latest "$work/src/f")" newer
 
 # Without a quorum, a replica cannot know the newest one.

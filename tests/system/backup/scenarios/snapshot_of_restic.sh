@@ -9,10 +9,12 @@ soon is_uploaded db "$last"
 stock db "$(in_bucket db)" backup --stdin --stdin-filename first --tag own <first
 own=$(stock db "$(in_bucket db)" snapshots --tag own --json | jq -r '.[0].short_id')
 
-# The replica gets a copy of it, as in a recovery from the bucket, and deletes that.
+# The replica gets a copy of it, as in a recovery from the bucket, and keeps that too.
 cp -rn "$(in_bucket db)" h.data/backup/repository/
-soon grep -q "removing snapshot $own" h.log
+soon prints "h has the snapshot $own, which is not in the catalog" backup status --verbose db
 replace_last db
+stock db h.data/backup/node/db dump $own /first | cmp - first
+rm h.data/backup/node/db/snapshots/$own*
 replace_last db
 stock db "$(in_bucket db)" dump $own /first | cmp - first
 stock db "$(in_bucket db)" check --read-data
