@@ -66,6 +66,11 @@ pub fn parse(file: &str) -> Option<(&str, u64)> {
     Some((name, changed.parse().ok()?))
 }
 
+/// Returns the start of the snapshot's id, with which the name of a manifest ends.
+pub fn short_id(manifest: &str) -> &str {
+    manifest.rsplit('-').next().unwrap_or_default()
+}
+
 fn sealed_file_name(content: &[u8]) -> String {
     format!("{SEALED_PREFIX}{}", FileId::of(content).short())
 }
@@ -103,7 +108,7 @@ pub fn write(store: &Store, records: &CatalogRecords) -> Result<(), Error> {
         match parse(name) {
             Some((name, changed)) => match records.versions.get(name) {
                 Some(known) if *known == changed => {}
-                None if snapshots.contains(name.rsplit('-').next().unwrap_or_default()) => {
+                None if snapshots.contains(short_id(name)) => {
                     no_foreign_manifests = false;
                 }
                 _ => obsolete.push(path),

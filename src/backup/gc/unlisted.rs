@@ -8,8 +8,8 @@
 //! 3. A peer has one of these grounds, or has deleted its own file. That serves a replica which was
 //!    away while the manifest had its mark.
 
-use super::prune::has_manifest;
-use crate::backup::catalog::{Catalog, sidecar};
+use crate::backup::catalog::Catalog;
+use crate::backup::catalog::sidecar::{self, short_id};
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repository;
@@ -31,7 +31,8 @@ impl Unlisted {
         // Read in this order: a manifest is committed before its snapshot counts as recorded.
         let mut unlisted = once_recorded(store)?;
         let names = catalog.shared_snapshots(node)?;
-        unlisted.retain(|id| !has_manifest(*id, &names));
+        let listed = BTreeSet::from_iter(names.iter().map(|name| short_id(name)));
+        unlisted.retain(|id| !listed.contains(id.short().as_str()));
 
         let pruned = known_as_pruned(store, &unlisted)?;
         Ok(Unlisted { unknown: &unlisted - &pruned, pruned })
@@ -98,6 +99,6 @@ fn newest_manifests(store: &Store) -> Result<BTreeMap<String, String>, Error> {
     let mut paths = Vec::from_iter(sidecar::names(store)?);
     paths.sort_by_key(|path| sidecar::parse(path).map(|(_, changed)| changed));
 
-    let short_id = |path: &str| Some(sidecar::parse(path)?.0.rsplit('-').next()?.to_owned());
-    Ok(paths.into_iter().filter_map(|path| Some((short_id(&path)?, path))).collect())
+    let key = |path: &str| Some(short_id(sidecar::parse(path)?.0).to_owned());
+    Ok(paths.into_iter().filter_map(|path| Some((key(&path)?, path))).collect())
 }

@@ -172,12 +172,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         certificate,
     });
     let mut mount_config = served_mounts::mount_config(&mount, options, config.inotify);
-    let caller = observer.clone();
-    let dial = Arc::new(move |service: &str| caller.call(service));
-    let caller = observer.clone();
-    let dial_replica =
-        Arc::new(move |replica, service: &str| caller.call_replica(replica, service));
-    let backups = Arc::new(Remote::new(Arc::new(observer.clone()), dial, dial_replica));
+    let backups = Arc::new(remote_backups(&observer));
     mount_config.snapshots = Some(backups.clone());
     mount_config.roll = Some(JobRegistry::within(state.path()));
     mount_config.streams = Some(backups.clone());
@@ -472,4 +467,15 @@ fn save_replicas(observer: &Observer, state: &State, saved: &mut Vec<String>) {
         }
         *saved = replicas;
     }
+}
+
+fn remote_backups(observer: &Observer) -> Remote {
+    let caller = observer.clone();
+    let dial = Arc::new(move |service: &str| caller.call(service));
+
+    let caller = observer.clone();
+    let dial_replica =
+        Arc::new(move |replica, service: &str| caller.call_replica(replica, service));
+
+    Remote::new(Arc::new(observer.clone()), dial, dial_replica)
 }

@@ -1,7 +1,7 @@
 //! The manifests in a bucket, which tell a snapshot that keepfs has pruned from one of unknown
 //! origin.
 
-use crate::backup::catalog::sidecar;
+use crate::backup::catalog::sidecar::{self, short_id};
 use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::transfer::s3::{Bucket, Fetched, object};
@@ -64,9 +64,4 @@ impl<'a> ListedManifests<'a> {
         marks.0.insert(version.clone(), is_going);
         is_going
     }
-}
-
-/// Returns the start of the snapshot's id, with which the name of a manifest ends.
-pub fn short_id(manifest: &str) -> &str {
-    manifest.rsplit('-').next().unwrap_or_default()
 }

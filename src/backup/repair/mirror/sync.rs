@@ -16,9 +16,10 @@
 //! the size.
 
 use super::Mirror;
-use super::listed_manifests::{ListedManifests, short_id};
+use super::listed_manifests::ListedManifests;
 use super::plan::{Plan, PlanState, Survey};
 use super::records::Records;
+use crate::backup::catalog::sidecar::short_id;
 use crate::backup::catalog::{Catalog, sidecar};
 use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::throttle::Throttled;
