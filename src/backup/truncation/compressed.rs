@@ -4,13 +4,11 @@
 //! pads its output to a whole block after compression.
 
 use super::StreamDefect;
-use super::decoders::{Decoder, FORMATS, Format};
+use super::decoders::FORMATS;
+use super::format::{Decoder, Format, next_member, skippable_length};
 use super::input::Input;
 use crate::util::panics::contained;
 use std::io::{self, ErrorKind, Read};
-
-/// Enough bytes for any magic number, and for the header of a skippable frame.
-const MAGIC_MAX: usize = 8;
 
 /// Returns the format of a stream that begins with `start`. zstd and lz4 have the same skippable
 /// frames, so the first other frame decides.
@@ -18,33 +16,6 @@ pub fn detect(start: &[u8]) -> Option<&'static Format> {
     match skippable_length(start) {
         Some(length) => detect(start.get(length as usize..)?),
         None => FORMATS.iter().find(|it| it.magics.iter().any(|magic| start.starts_with(magic))),
-    }
-}
-
-fn skippable_length(frame: &[u8]) -> Option<u64> {
-    let [0x50..=0x5f, 0x2a, 0x4d, 0x18, rest @ ..] = frame else { return None };
-    Some(8 + u64::from(u32::from_le_bytes(*rest.first_chunk()?)))
-}
-
-/// Moves to the next member. Returns false if nothing but zeros is left.
-pub fn next_member(format: &Format, input: &mut Input<'_>) -> io::Result<bool> {
-    let truncated = || Err(StreamDefect::Truncated(format.name).into());
-    while let Some(length) = skippable_length(input.peek(MAGIC_MAX)?) {
-        if !input.skip(length)? {
-            return truncated();
-        }
-    }
-
-    let rest = input.peek(MAGIC_MAX)?;
-    if format.magics.iter().any(|magic| rest.starts_with(magic)) {
-        Ok(true)
-    } else if !rest.is_empty() && format.magics.iter().any(|magic| magic.starts_with(rest)) {
-        truncated()
-    } else if input.ends_after_zeros()? {
-        Ok(false)
-    } else {
-        let cause = "other data follows its end".into();
-        Err(StreamDefect::Damaged { format: format.name, cause }.into())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The compression formats, each with the decoder of its library.
 
+use super::format::{Decoder, Format, WINDOW_BYTES_MAX};
 use super::input::Input;
 use super::{trailer, zstd_frames};
 use bzip2::bufread::BzDecoder;
@@ -9,29 +10,9 @@ use lz4_flex::frame::{Error as Lz4Error, FrameDecoder};
 use lzma_rust2::{Action, LzipStream, XzReader};
 use std::io::{self, BufRead, ErrorKind, Read};
 
-/// The limit that `zstd -d` has by default. It is twice the dictionary of `xz -9`.
-pub const WINDOW_BYTES_MAX: u64 = 128 << 20;
 const MEMORY_KIB: u32 = (WINDOW_BYTES_MAX >> 10) as u32;
 /// The frames of `lz4 -l`, which have no end mark.
 const LZ4_LEGACY: &[u8] = b"\x02\x21\x4c\x18";
-
-/// Reads the content of one member or frame. Fails with `Unsupported` or `OutOfMemory` if that may
-/// be intact, but cannot be decompressed here.
-pub trait Decoder<'a>: Read {
-    /// Returns what follows the member.
-    fn into_input(self: Box<Self>) -> Input<'a>;
-}
-
-pub type Opened<'a> = io::Result<Box<dyn Decoder<'a> + 'a>>;
-
-pub struct Format {
-    pub name: &'static str,
-    /// A member starts with one of these.
-    pub magics: &'static [&'static [u8]],
-    pub open: for<'a> fn(Input<'a>) -> Opened<'a>,
-    /// Checks as much of the rest as the format shows without decompression.
-    pub check_end: fn(&mut Input<'_>) -> io::Result<()>,
-}
 
 pub const FORMATS: &[Format] = &[
     Format {

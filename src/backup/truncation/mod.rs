@@ -27,6 +27,7 @@ mod archive;
 mod compressed;
 mod decoders;
 mod empty;
+mod format;
 mod input;
 mod listings;
 mod pg_custom;

@@ -4,8 +4,7 @@
 //! Their block headers still show where they end (RFC 8878, section 3.1).
 
 use super::StreamDefect;
-use super::compressed::next_member;
-use super::decoders::{Decoder, Format, Opened, WINDOW_BYTES_MAX};
+use super::format::{Decoder, Format, Opened, WINDOW_BYTES_MAX, next_member};
 use super::input::Input;
 use std::io::{self, BufRead, ErrorKind, Read};
 
