@@ -30,7 +30,7 @@ soon has_copied o small "$newest"
 backup prune small >/dev/null
 
 begin h
-age_packs() { find h.data/backup/node/small/data/ -type f -exec touch -d '2 days ago' {} +; }
+age_packs() { find h.data/backup/node/small/data/ -type f -mtime 0 -exec touch -d '2 days ago' {} +; }
 soon has_copied h small "$newest"
 soon eval 'age_packs; has_packs "$(in_bucket small)" 2'
 stock small "$(in_bucket small)" check --read-data
