@@ -331,7 +331,8 @@ impl Sweeper {
         let mut orphans: BTreeSet<_> =
             store.list(FileKind::Pack)?.iter().map(|file| file.id).collect();
         orphans.retain(|pack| store.age(FileKind::Pack, *pack).is_ok_and(|age| age > min_age));
-        orphans.retain(|pack| store.time_here(*pack).is_ok_and(|it| it >= min_age.min(self.grace)));
+        let min_seconds = min_age.min(self.grace).as_secs();
+        orphans.retain(|pack| store.seconds_here(*pack).is_ok_and(|it| it >= min_seconds));
         let indexes = store.indexes()?;
         for index in &indexes {
             if !orphans.is_empty() {

@@ -155,11 +155,11 @@ impl Store {
         Ok(changed.elapsed().unwrap_or_default())
     }
 
-    /// Returns the time since a pack's inode changed. Unlike its age, a copy cannot bring it along.
-    pub(crate) fn time_here(&self, pack: FileId) -> Result<Duration, Error> {
+    /// Returns the seconds since a pack's inode changed. A copy cannot bring those along.
+    pub(crate) fn seconds_here(&self, pack: FileId) -> Result<u64, Error> {
         let path = self.final_path(FileKind::Pack, pack);
         let changed = fs::metadata(&path).map_err(Error::file("stat", &path))?.ctime();
-        Ok(Duration::from_secs(ledger::now().saturating_sub(changed as u64)))
+        Ok(ledger::now().saturating_sub(changed as u64))
     }
 
     pub fn has(&self, kind: FileKind, id: FileId) -> bool {
