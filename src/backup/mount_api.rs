@@ -10,7 +10,7 @@ use super::ingest::sink::Origin;
 use super::ingest::writer::{Standing, Writer};
 use super::model::manifest::{Manifest, State};
 use super::model::stored_text::Marker;
-use super::read::browse::producers;
+use super::read::browse::dump_tasks;
 use super::run::status::gauges::HealthGauges;
 use super::run::{ReplyDone, RunReply, as_errno};
 use super::strategy::{StorageOptions, fault_in};
@@ -98,12 +98,12 @@ impl Backup {
     /// node has several dumps.
     pub(super) fn only_stream(&self, node: &str) -> io::Result<Manifest> {
         let newest = self.streams.newest(node).map_err(|error| read_error(node, &error))?;
-        let tasks = self.runs.as_ref().map(|runs| runs.tasks_of(node)).unwrap_or_default();
+        let tasks = self.runs.as_ref().map(|runs| dump_tasks(&runs.backup_dir().0.tree(), node));
 
         let all = newest_first(&*self.catalog, node).map_err(|error| read_error(node, &error))?;
         let is_dump = |it: &Manifest| it.is_one_file() && it.is_whole() && !it.is_outsider();
         let stored = all.map(|(_, manifest)| manifest).filter(is_dump).map(|it| it.strategy);
-        if !dumps::are_several(stored, &producers(&tasks)) {
+        if !dumps::are_several(stored, &tasks.unwrap_or_default()) {
             return Ok(newest);
         }
 

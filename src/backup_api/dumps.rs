@@ -7,8 +7,7 @@ pub type Producer = Option<String>;
 /// reader means.
 ///
 /// `stored` has the producers of its whole dumps, newest first. `tasks` are its current tasks that
-/// have a command. As in a restore, the dumps of a task that is gone count only if one is the
-/// newest.
+/// have a command. The dumps of a task that is gone count only if the newest is such a one.
 pub(crate) fn are_several(mut stored: impl Iterator<Item = Producer>, tasks: &[String]) -> bool {
     let Some(newest) = stored.next() else { return false };
     let is_current = |it: &Producer| it.as_ref().is_none_or(|task| tasks.contains(task));
@@ -17,7 +16,7 @@ pub(crate) fn are_several(mut stored: impl Iterator<Item = Producer>, tasks: &[S
         // Most nodes are decided without a look at their other snapshots.
         ([], None) => false,
         ([first, rest @ ..], _) if rest.iter().any(|it| it != first) => true,
-        _ => stored.any(|it| it != newest && is_current(&it)),
+        _ => stored.any(|it| it != newest && (is_current(&it) || !is_current(&newest))),
     }
 }
 
@@ -37,6 +36,7 @@ mod tests {
             ("new old", "new", false),
             ("old", "new", false),
             ("roles app", "app", true),
+            ("roles app", "", true),
             ("- old", "", false),
             ("- app", "app", true),
             ("app -", "app", true),

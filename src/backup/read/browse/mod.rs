@@ -277,11 +277,8 @@ pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
 pub(crate) fn dump_tasks(tree: &Tree, node: &str) -> Vec<String> {
     let file = tree.at_path(format!("/backup/node/{node}/strategy").as_bytes());
     let text = file.and_then(|it| text_files::content(tree, it).ok()).unwrap_or_default();
-    producers(&text_files::tasks(tree, &text))
-}
+    let tasks = text_files::tasks(tree, &text);
 
-/// Returns the ids of the tasks that make dumps.
-pub(crate) fn producers(tasks: &[Task]) -> Vec<String> {
     tasks.iter().filter(|task| task.strategy.command.is_some()).map(Task::id).collect()
 }
 
