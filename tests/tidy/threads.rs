@@ -20,7 +20,7 @@ const DETACHING: &[&str] = &[
     "src/procfs/fd_scan.rs",
     // Reads from a pipe that a descendant of the user's command may keep open.
     "src/backup/read/verify/check_command.rs",
-    "src/backup/run/command.rs",
+    "src/backup/run/command/stderr_excerpt.rs",
     // Dials that have lost a race, and must not delay the winner.
     "src/node/startup/same_cluster.rs",
     "src/observer/fanout.rs",

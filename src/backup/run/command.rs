@@ -107,7 +107,7 @@ pub fn produce(
     let status = copy_output(&mut child, sink, tally)
         .and_then(|()| wait_for_exit(&mut child, tally, Duration::ZERO))
         .inspect_err(|_| kill(&mut child))?;
-    if status.success() { Ok(()) } else { Err(failure(command, status, &errors)) }
+    if status.success() { Ok(()) } else { Err(failure(node, command, status, &errors)) }
 }
 
 /// Runs a hook with the given environment variables. Kills it after `limit`, or `stop_grace` after
@@ -128,7 +128,7 @@ pub fn hook(
         .inspect_err(|_| kill(&mut child))?
     {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(failure(command, status, &errors)),
+        Some(status) => Err(failure(node, command, status, &errors)),
         None => {
             kill(&mut child);
             Err(Error::Backup(format!("`{command}` {}", timed_out(limit.unwrap_or_default()))))
@@ -137,8 +137,8 @@ pub fn hook(
 }
 
 /// Builds the error for a failed command from its exit status and its standard error.
-fn failure(command: &str, status: ExitStatus, errors: &StderrExcerpt) -> Error {
-    let message = errors.text();
+fn failure(node: &str, command: &str, status: ExitStatus, errors: &StderrExcerpt) -> Error {
+    let message = errors.report(node);
     let separator = if message.is_empty() { "" } else { ": " };
     Error::Backup(format!("`{command}` {}{separator}{message}", describe_failure(status)))
 }

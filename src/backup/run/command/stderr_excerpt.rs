@@ -8,7 +8,9 @@ use std::time::Duration;
 
 /// How much of each end is kept. `pg_dump` prints its error first and then a query of any length,
 /// while a script prints its progress first.
-const END_BYTES: usize = 1000;
+const END_BYTES: usize = 8000;
+/// How much of the last line a node's status shows.
+const LAST_LINE_BYTES: usize = 2000;
 /// The command's own children may keep standard error open indefinitely.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -29,9 +31,18 @@ impl StderrExcerpt {
         StderrExcerpt(receiver)
     }
 
-    /// Returns the excerpt as one line, once the command has ended.
-    pub fn text(&self) -> String {
-        self.0.recv_timeout(CLOSE_TIMEOUT).unwrap_or_default()
+    /// Returns the last line, once the command has ended. Every user may see that, so the others go
+    /// only to the log: they can hold the passwords of a script with `set -x`.
+    pub fn report(&self, node: &str) -> String {
+        let text = self.0.recv_timeout(CLOSE_TIMEOUT).unwrap_or_default();
+        let last = text.trim().lines().last().unwrap_or_default();
+        let last = &last[last.ceil_char_boundary(last.len().saturating_sub(LAST_LINE_BYTES))..];
+        if last == text.trim() {
+            return last.to_owned();
+        }
+
+        log::error!("backup of {node}: the command has printed: {}", escape::joined(&text));
+        format!("{last} (the log of keepfs on its host has the lines before)")
     }
 }
 
@@ -43,7 +54,7 @@ fn excerpt(mut errors: impl Read) -> String {
         Some((head, tail)) => [head, b" [...] ", tail].concat(),
         None => ends.bytes,
     };
-    escape::joined(&String::from_utf8_lossy(&text))
+    String::from_utf8_lossy(&text).into_owned()
 }
 
 /// The first and the last [`END_BYTES`] of what was written.
@@ -79,11 +90,10 @@ mod tests {
 
         for (errors, expected) in [
             (String::new(), String::new()),
-            ("denied\n".into(), "denied".into()),
-            ("denied\r\n\n  query\n".into(), "denied query".into()),
-            (x(2000), x(2000)),
-            (format!("a{}z", x(1999)), format!("a{0} [...] {0}z", x(999))),
-            (format!("a{}z", x(100_000)), format!("a{0} [...] {0}z", x(999))),
+            ("denied\nquery\n".into(), "denied\nquery\n".into()),
+            (x(16_000), x(16_000)),
+            (format!("a{}z", x(15_999)), format!("a{0} [...] {0}z", x(7999))),
+            (format!("a{}z", x(100_000)), format!("a{0} [...] {0}z", x(7999))),
         ] {
             assert_eq!(excerpt(errors.as_bytes()), expected);
         }
