@@ -257,6 +257,11 @@ impl Job {
         let me = self.runner.peers.me().name;
         let host = self.agent.as_ref().map_or(&me, |agent| &agent.name);
         if let Some(command) = &strategy.command {
+            if self.backup_dir.0.tree().is_stream_fenced(&node.name, Some(host)) {
+                let why = format!("the node's `backup` has a fence, and {host} lacks its lock");
+                return Err(Error::Backup(why));
+            }
+
             return self.runner.commands.run(&node.name, task, host, progress, |sink| match &self
                 .agent
             {

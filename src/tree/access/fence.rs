@@ -129,6 +129,17 @@ impl Tree {
         is_node || [Ino::BACKUP, Ino::BACKUP_NODE].contains(&ino)
     }
 
+    /// Returns whether a fence keeps `host` from changing what a node's `backup` reads as. `None`
+    /// stands for a client that can hold no lock.
+    pub(crate) fn is_stream_fenced(&self, node: &str, host: Option<&str>) -> bool {
+        let stream = self.at_path(format!("/backup/node/{node}/backup").as_bytes());
+        let Some(stream) = stream.filter(|it| self.is_fenced(*it)) else { return false };
+
+        let mut sessions = self.sessions();
+        sessions.retain(|it| host.is_some_and(|host| *it.host == *host.as_bytes()));
+        !sessions.iter().any(|it| self.passes_fences(stream, it.session))
+    }
+
     /// Returns the number of fences on the inode and above any of its names. If its directory has
     /// fewer, a new inode in its place would lose one.
     pub(crate) fn fence_count(&self, ino: Ino) -> usize {

@@ -134,6 +134,10 @@ impl Worker {
         if data.is_empty() {
             return Err(io::Error::from_raw_os_error(libc::EINVAL));
         }
+        if self.files.cluster().tree().is_stream_fenced(node, None) {
+            return Err(io::Error::from_raw_os_error(libc::EACCES));
+        }
+
         let mut sink = self.service.begin_as_login(node)?;
         for (index, chunk) in data.chunks(CHUNK_BYTES).enumerate() {
             wait(|done| sink.write((index * CHUNK_BYTES) as u64, chunk.to_vec(), done))?;

@@ -1,13 +1,14 @@
 # A failure names its cause, and a fence keeps out the streams of hosts without its lock.
 . "$here/../backup/scenarios/common.sh"
 
-: the error of a dump outlasts the lines after it
+: the error of a dump is in the log, and only its last line is public
 printf '#!/bin/sh\n{ echo "permission denied"; seq 5000; echo last; } >&2; exit 1\n' >bin/app-dump
 chmod +x bin/app-dump
 node app "full command=$work/bin/app-dump"
 never backup run app
-soon prints 'permission denied' backup status app --verbose
-prints '5000 last' backup status app --verbose
+soon prints 'last (the log of keepfs' backup status app --verbose
+soon grep -q 'permission denied' o.log
+never grep -s 'permission denied' $nodes/app/{status,run,.history}
 
 : store reports why it has given up
 mkdir $nodes/db
@@ -29,6 +30,13 @@ fails_with 'No locks' sh -c "echo standby >$nodes/db/backup"
 echo standby >$nodes/db/new
 fails_with 'No locks' mv $nodes/db/new $nodes/db/backup
 equal "$(health db)" ok
+
+: so it is with a task
+touch $nodes/app/backup
+keepfs role $nodes/app/backup --fence o/lock/db
+echo 'full command="echo dump"' >$nodes/app/strategy
+fails_with 'o lacks its lock' keepfs lock h/lock/db -- keepfs backup run app --at o.data
+keepfs lock o/lock/db -- keepfs backup run app --at o.data
 
 : a stream ends with its lock
 touch o/guard
