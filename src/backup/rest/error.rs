@@ -12,7 +12,7 @@ pub enum RequestError {
     Permanent(Error),
     /// The request may succeed later, or the errno determines the status.
     Failed(Error),
-    /// This replica cannot tell whether its answer would be current.
+    /// This replica's answer would be out of date.
     Unavailable(Error),
 }
 

@@ -200,21 +200,24 @@ impl RestHandler {
         })
     }
 
-    /// Returns the snapshots of the local copy, and all that the current catalog keeps. A client
-    /// chooses `latest` among them, so those that have not arrived here must not be left out.
+    /// Returns the snapshots of the local copy. A client chooses `latest` among them, so this fails
+    /// while a newer one than any of them has not arrived here.
     fn snapshots(
         &self,
         node: &str,
         repository: &Repository,
     ) -> Result<Vec<RepositoryFile>, RequestError> {
-        self.catalog.now().map_err(RequestError::Unavailable)?;
+        // Without a quorum, the local catalog serves, as it does for `keepfs backup restore`.
+        let _ = self.catalog.now();
 
-        let mut files = repository.store.counted()?;
+        let files = repository.store.counted()?;
         let local = BTreeSet::from_iter(files.iter().map(|file| file.id));
-        for (_, manifest) in newest_first(&*self.catalog, node)? {
-            if manifest.is_kept() && !local.contains(&manifest.snapshot) {
-                files.extend(manifest.files.iter().find(|file| file.id == manifest.snapshot));
-            }
+        let kept = newest_first(&*self.catalog, node)?.filter(|(_, it)| it.is_kept());
+        let are_local = kept.map(|(_, it)| local.contains(&it.snapshot));
+
+        if are_local.skip_while(|is_local| *is_local).any(|is_local| is_local) {
+            let why = "this replica's copy lacks a newer snapshot: wait, or use another replica";
+            return Err(RequestError::Unavailable(Error::Backup(why.into())));
         }
         Ok(files)
     }
@@ -264,11 +267,9 @@ fn get(
             content_response(request, Cursor::new(repository.store.restic_locks().read(id)?))
         }
         Resource::File(kind) => {
-            // If no peer has it either, opening it reports the error.
-            if !repository.store.has(*kind, id)
-                && let Ok(content) = repository.read(*kind, id)
-            {
-                return content_response(request, Cursor::new(content));
+            if !repository.store.has(*kind, id) {
+                // Try to fetch it from a peer. If that fails, opening it reports the error.
+                let _ = repository.fetch(*kind, id);
             }
             content_response(request, repository.store.open_file(*kind, id)?.0)
         }

@@ -1,29 +1,38 @@
-# A restic client sees the newest snapshot through a replica that lacks it.
+# A restic client gets no old snapshot as the latest from a replica that lacks the newest.
 . "$here/../backup/scenarios/common.sh"
 mkdir src
 KEEPFS_RESTIC_LISTEN=8000 relaunch
-kill "${pid[p]}" && wait "${pid[p]}"
-KEEPFS_RESTIC_LISTEN=8001 launch p
-soon is_ready p
+listen_on_p() { KEEPFS_RESTIC_LISTEN=8001 launch p; soon is_ready p; }
+stop_p() { kill "${pid[p]}" && wait "${pid[p]}"; }
 through_p() { at=p.data as_client web "$@"; }
+listing_on_p() (
+    eval "$(at=p.data backup key restic web)"
+    url=${RESTIC_REPOSITORY#rest:}
+    curl -s --noproxy '*' -o /dev/null -w '%{http_code}' "${url%/}/snapshots/"
+)
 
 : >o/backup/strategy/restic
-node web 'restic copies=1 keep="last 9"'
+node web 'restic keep="last 9"'
 echo older >src/f
-through_p backup "$work/src"
-equal "$(through_p dump latest "$work/src/f")" older
-
+as_client web backup "$work/src"
+soon eval 'ls p.data/backup/node/web/snapshots | grep .'
+stop_p
 echo newer >src/f
-as_client web backup "$work/src" || equal $? 3
-equal "$(through_p snapshots --json | jq length)" 2
-never through_p restore latest --target restored
-equal "$(as_client web dump latest "$work/src/f")" newer
+head -c 20M /dev/urandom >src/large
+as_client web backup "$work/src"
 
-# Without a quorum, a replica cannot know the newest one.
+echo 'restic keep="last 9" bandwidth=256KiB/s' >$nodes/web/strategy
+listen_on_p
+equal "$(listing_on_p)" 503
+
+echo 'restic keep="last 9"' >$nodes/web/strategy
+stop_p
+listen_on_p
+soon prints 200 listing_on_p
+equal "$(through_p dump latest "$work/src/f")" newer
+
+# An outage of the others does not keep a client from its data.
 eval "$(backup key restic web)"
-url=${RESTIC_REPOSITORY#rest:}
-list() { curl -s --noproxy '*' -o /dev/null -w '%{http_code}' "${url%/}/snapshots/"; }
-equal "$(list)" 200
 lose p
 crash
-soon eval '[ "$(list)" = 503 ]'
+equal "$(restic --no-cache -q dump latest "$work/src/f")" newer
