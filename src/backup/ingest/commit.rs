@@ -232,6 +232,7 @@ fn draft(
         certificate: None,
         shares_name: false,
         self_contained: false,
+        builds_on: None,
         delivery: None,
         whole_directory: None,
         reviewed: false,

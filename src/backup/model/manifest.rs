@@ -108,6 +108,9 @@ pub struct Manifest {
     /// guessed the `kind` of those.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) self_contained: bool,
+    /// The name of the full archive of an increment of `tar -g`, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) builds_on: Option<String>,
     /// The files of a `backup` directory, as releases 0.1.8 and 0.1.9 record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delivery: Option<DeliveryFacts>,

@@ -48,6 +48,9 @@ pub fn next_member(format: &Format, input: &mut Input<'_>) -> io::Result<bool> {
         truncated()
     } else if input.ends_after_zeros()? {
         Ok(false)
+    } else if format.name == "xz" && input.peek(MAGIC_MAX)?.starts_with(format.magics[0]) {
+        // This format allows zeros between its members too.
+        Ok(true)
     } else {
         let cause = "other data follows its end".into();
         Err(StreamDefect::Damaged { format: format.name, cause }.into())

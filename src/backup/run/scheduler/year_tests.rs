@@ -209,6 +209,7 @@ impl Host<'_> {
         self.snapshots.push(Candidate {
             needs_previous: false,
             is_self_contained: false,
+            builds_on: None,
             contents: Default::default(),
             name: name.clone(),
             group: Group { series: self.tasks[0].id(), writer: None },

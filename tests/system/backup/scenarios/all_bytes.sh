@@ -44,6 +44,15 @@ archive full 1
 touch src/{1..9}
 archive increment 2
 
+# Neither another source's full archive nor a new prefix hides the base of an increment.
+mkdir other
+touch other/file
+node two 'stream keep="last 1"'
+node dated 'stream keep="last 1"'
+for directory in src other src; do backup store two -- tar -c -g $directory.state $directory; done
+for day in mon tue; do backup store dated -- tar -c -g dated.state --transform s,^,$day/, src; done
+equal "$(going two) $(going dated)" '0 0'
+
 node app "increment path=$work/srv"
 backup run app
 : >go
