@@ -47,7 +47,7 @@ archive increment 2
 # Neither another source's full archive nor a new prefix hides the base of an increment.
 mkdir other
 touch other/file
-node two 'stream keep="last 1"'
+node two 'stream keep="last 1" size_check=no'
 node dated 'stream keep="last 1"'
 for directory in src other src; do backup store two -- tar -c -g $directory.state $directory; done
 for day in mon tue; do backup store dated -- tar -c -g dated.state --transform s,^,$day/, src; done
