@@ -12,8 +12,6 @@ pub enum RequestError {
     Permanent(Error),
     /// The request may succeed later, or the errno determines the status.
     Failed(Error),
-    /// This replica's answer would be out of date.
-    Unavailable(Error),
 }
 
 impl RequestError {
@@ -27,15 +25,12 @@ impl RequestError {
     }
 
     pub fn error(&self) -> &Error {
-        let (RequestError::Permanent(error)
-        | RequestError::Failed(error)
-        | RequestError::Unavailable(error)) = self;
+        let (RequestError::Permanent(error) | RequestError::Failed(error)) = self;
         error
     }
 
     pub fn status(&self) -> StatusCode {
         match (self, self.error().errno()) {
-            (RequestError::Unavailable(_), _) => StatusCode::SERVICE_UNAVAILABLE,
             (RequestError::Permanent(_), _) | (_, libc::ENOKEY) => StatusCode::FORBIDDEN,
             (_, libc::ENOENT) => StatusCode::NOT_FOUND,
             (_, libc::ENOSPC | libc::EDQUOT) => StatusCode::INSUFFICIENT_STORAGE,

@@ -177,7 +177,7 @@ impl RestHandler {
         node: &str,
         repository: &Repository,
         kind: &Resource,
-    ) -> Result<Vec<ListEntry>, RequestError> {
+    ) -> Result<Vec<ListEntry>, Error> {
         let listed = |id: FileId, size| ListEntry { name: id.to_string(), size };
         let store = &repository.store;
         Ok(match kind {
@@ -200,24 +200,24 @@ impl RestHandler {
         })
     }
 
-    /// Returns the snapshots of the local copy. A client chooses `latest` among them, so this fails
-    /// while a newer one than any of them has not arrived here.
-    fn snapshots(
-        &self,
-        node: &str,
-        repository: &Repository,
-    ) -> Result<Vec<RepositoryFile>, RequestError> {
+    /// Returns the snapshots of the local copy that a client cannot mistake for the latest. If the
+    /// newest one of a source is not here, that leaves out all before it.
+    fn snapshots(&self, node: &str, repository: &Repository) -> Result<Vec<RepositoryFile>, Error> {
         // Without a quorum, the local catalog serves, as it does for `keepfs backup restore`.
         let _ = self.catalog.now();
 
-        let files = repository.store.counted()?;
+        let mut files = repository.store.counted()?;
         let local = BTreeSet::from_iter(files.iter().map(|file| file.id));
-        let kept = newest_first(&*self.catalog, node)?.filter(|(_, it)| it.is_kept());
-        let are_local = kept.map(|(_, it)| local.contains(&it.snapshot));
+        let mut sources = BTreeSet::new();
+        let mut newer = BTreeSet::new();
 
-        if are_local.skip_while(|is_local| *is_local).any(|is_local| is_local) {
-            let why = "this replica's copy lacks a newer snapshot: wait, or use another replica";
-            return Err(RequestError::Unavailable(Error::Backup(why.into())));
+        for (_, it) in newest_first(&*self.catalog, node)?.filter(|(_, it)| it.is_kept()) {
+            let is_newest = sources.insert((it.series(), it.restic_host().map(str::to_owned)));
+            if is_newest && !local.contains(&it.snapshot) {
+                files.retain(|file| newer.contains(&file.id));
+                break;
+            }
+            newer.insert(it.snapshot);
         }
         Ok(files)
     }

@@ -175,7 +175,7 @@ fn a_replica_deletes_only_snapshots_that_were_pruned() {
 /// B31
 #[test]
 fn the_restic_server_gives_no_old_snapshot_as_the_latest() {
-    if has_programs(&["curl", "restic"]) {
+    if has_programs(&["restic"]) {
         run("replica", "restic_behind");
     }
 }

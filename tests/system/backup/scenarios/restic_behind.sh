@@ -5,11 +5,6 @@ KEEPFS_RESTIC_LISTEN=8000 relaunch
 listen_on_p() { KEEPFS_RESTIC_LISTEN=8001 launch p; soon is_ready p; }
 stop_p() { kill "${pid[p]}" && wait "${pid[p]}"; }
 through_p() { at=p.data as_client web "$@"; }
-listing_on_p() (
-    eval "$(at=p.data backup key restic web)"
-    url=${RESTIC_REPOSITORY#rest:}
-    curl -s --noproxy '*' -o /dev/null -w '%{http_code}' "${url%/}/snapshots/"
-)
 
 : >o/backup/strategy/restic
 node web 'restic keep="last 9"'
@@ -23,13 +18,13 @@ as_client web backup "$work/src"
 
 echo 'restic keep="last 9" bandwidth=256KiB/s' >$nodes/web/strategy
 listen_on_p
-equal "$(listing_on_p)" 503
+equal "$(through_p snapshots --json | jq length)" 0
 
 echo 'restic keep="last 9"' >$nodes/web/strategy
 stop_p
 listen_on_p
-soon prints 200 listing_on_p
-equal "$(through_p dump latest "$work/src/f")" newer
+soon prints newer through_p dump latest "$work/src/f"
+equal "$(through_p snapshots --json | jq length)" 2
 
 # An outage of the others does not keep a client from its data.
 eval "$(backup key restic web)"
