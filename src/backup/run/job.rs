@@ -251,22 +251,26 @@ impl Job {
         }
     }
 
+    fn check_fence(&self, host: &str) -> Result<(), Error> {
+        let why = || format!("the node's `backup` has a fence, and {host} lacks its lock");
+        let is_fenced = self.backup_dir.0.tree().is_stream_fenced(&self.node.name, Some(host));
+
+        if is_fenced { Err(Error::Backup(why())) } else { Ok(()) }
+    }
+
     fn store(&self, task: &Task) -> Result<TaskOutcome, Error> {
         let (node, progress, strategy) = (&self.node, &*self.progress, &task.strategy);
         let tally = &*progress.tally;
         let me = self.runner.peers.me().name;
         let host = self.agent.as_ref().map_or(&me, |agent| &agent.name);
         if let Some(command) = &strategy.command {
-            if self.backup_dir.0.tree().is_stream_fenced(&node.name, Some(host)) {
-                let why = format!("the node's `backup` has a fence, and {host} lacks its lock");
-                return Err(Error::Backup(why));
-            }
-
-            return self.runner.commands.run(&node.name, task, host, progress, |sink| match &self
-                .agent
-            {
-                Some(agent) => agent.produce(&node.name, command, tally, sink),
-                None => command::produce(&node.name, command, tally, sink),
+            return self.runner.commands.run(&node.name, task, host, progress, |sink| {
+                self.check_fence(host)?;
+                match &self.agent {
+                    Some(agent) => agent.produce(&node.name, command, tally, sink),
+                    None => command::produce(&node.name, command, tally, sink),
+                }?;
+                self.check_fence(host)
             });
         }
         let _claim = WriteGuard::acquire(&self.runner.write_locks, &node.name, progress)?;

@@ -37,6 +37,13 @@ keepfs role $nodes/app/backup --fence o/lock/db
 echo 'full command="echo dump"' >$nodes/app/strategy
 fails_with 'o lacks its lock' keepfs lock h/lock/db -- keepfs backup run app --at o.data
 keepfs lock o/lock/db -- keepfs backup run app --at o.data
+echo "full command='touch $work/began; echo dump; $until_go'" >$nodes/app/strategy
+keepfs lock o/lock/db -- sh -c 'touch locked; until [ -e began ]; do sleep 0.1; done' & holder=$!
+soon test -e locked
+fails_with 'o lacks its lock' backup run app & run=$!
+wait $holder
+touch go
+wait $run
 
 : a stream ends with its lock
 touch o/guard
