@@ -1,16 +1,20 @@
 //! Decides whether an archive of `tar -g` is an increment.
 //!
-//! One that omits files is full only if those are excluded. That shows in the earlier archives: a
-//! full one has the same directories, and none since then holds such a file.
+//! tar marks unchanged and excluded files alike. An archive is an increment if it omits a file that
+//! an earlier one holds. It also is if it omits most files, because paths can differ between
+//! archives, as with a dated prefix.
 
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::{Engine, StreamReader};
-use crate::backup::model::manifest::{Kind, Manifest};
+use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repository;
-use crate::backup::truncation::{self, Omitted, Relation};
+use crate::backup::truncation::{self, Omitted};
 use crate::error::Error;
 use std::io::{self, Read};
 use std::sync::Arc;
+
+/// The search goes back over this many full archives, which may be of different sources.
+const FULL_ARCHIVES_MAX: usize = 16;
 
 /// The stored archives of a node.
 pub(super) struct Archives<'a> {
@@ -40,53 +44,45 @@ impl Archives<'_> {
             return Ok(None);
         }
 
-        let (cycle, base) = self.cycle_before(new, omitted)?;
-        let mut has_archive = false;
-        let mut has_full_one = false;
-
-        // The oldest comes first, because a full archive is the most likely to hold a file.
-        for earlier in cycle.iter().rev() {
-            let relation = self.relate(earlier, omitted)?;
-            if omitted.is_uncertain || relation == Relation::HoldsOmitted {
-                return Ok(Some(Increment { base }));
+        let (full, others) = self.before(new)?;
+        for earlier in full.iter().chain(others.iter().rev()) {
+            if self.holds_any(earlier, omitted)? {
+                return Ok(Some(Increment { base: Some(earlier.name()) }));
             }
-
-            has_archive |= relation != Relation::NoListings;
-            has_full_one |= relation == Relation::SameDirectories && earlier.kind == Kind::Full;
         }
-        Ok((has_archive && !has_full_one).then(Increment::default))
+
+        let is_first = full.is_empty() && others.is_empty();
+        Ok((!is_first && (omitted.is_uncertain || omitted.are_most())).then(Increment::default))
     }
 
-    /// Returns the archives that `new` can build on, newest first, and the name of the last one if
-    /// that is known to need no other.
-    fn cycle_before(
-        &self,
-        new: &Manifest,
-        omitted: &Omitted,
-    ) -> Result<(Vec<Manifest>, Option<String>), Error> {
+    /// Returns the archives that are known to be full, and the others. Both are newest first.
+    fn before(&self, new: &Manifest) -> Result<(Vec<Manifest>, Vec<Manifest>), Error> {
         let series = new.series();
         let all = newest_first(self.catalog, &new.host)?.map(|(_, it)| it);
 
-        let mut cycle = Vec::new();
+        let mut full = Vec::new();
+        let mut others = Vec::new();
         for it in all.filter(|it| it.is_one_file() && it.series() == series && !it.is_forgotten()) {
             let is_full = it.self_contained && it.is_baseline() && it.group() == new.group();
-            let is_base = is_full && self.relate(&it, omitted)? >= Relation::SameDirectories;
-            let base = is_base.then(|| it.name());
+            if is_full {
+                full.push(it)
+            } else {
+                others.push(it)
+            }
 
-            cycle.push(it);
-            if is_base {
-                return Ok((cycle, base));
+            if full.len() == FULL_ARCHIVES_MAX {
+                break;
             }
         }
-        Ok((cycle, None))
+        Ok((full, others))
     }
 
-    fn relate(&self, earlier: &Manifest, omitted: &Omitted) -> Result<Relation, Error> {
+    fn holds_any(&self, earlier: &Manifest, omitted: &Omitted) -> Result<bool, Error> {
         let stream = self.engine.open(self.repository, earlier.snapshot)?;
         let mut reader = Sequential { stream, offset: 0, failure: None };
 
-        let relation = truncation::relate(&mut reader, omitted);
-        reader.failure.map_or(Ok(relation), Err)
+        let has_found = truncation::holds_any(&mut reader, omitted);
+        reader.failure.map_or(Ok(has_found), Err)
     }
 }
 

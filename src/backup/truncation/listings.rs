@@ -9,14 +9,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// This many hashes take 9 MB.
 const PATHS_MAX: usize = 900_000;
-const DIRECTORIES_MAX: usize = 10_000;
 /// An entry is a letter and a name, or a whole path for a rename.
 const ENTRY_BYTES_MAX: u64 = 64 << 10;
 
 /// What an archive shows. The numbers are hashes of paths.
 pub enum Seen {
-    /// A listing begins.
-    Directory(u64),
     Saved(u64),
     Omitted(u64),
     /// A directory has another name than in the archive before.
@@ -46,8 +43,6 @@ pub fn parse(
     listing: &mut dyn BufRead,
     visitor: &mut dyn Visitor,
 ) -> io::Result<()> {
-    visitor.see(Seen::Directory(hash(directory)));
-
     let mut entry = Vec::new();
     while listing.take(ENTRY_BYTES_MAX).read_until(0, &mut entry)? > 0 {
         let path = |name| hash(&[directory, name].concat());
@@ -66,8 +61,8 @@ pub fn parse(
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Omitted {
     paths: HashSet<u64>,
-    /// The first directories that it lists, by which an archive of the same source is known.
-    directories: HashSet<u64>,
+    /// The number of files that it does hold.
+    saved: usize,
     /// Whether there may be others, or they may have had other paths before.
     pub is_uncertain: bool,
 }
@@ -75,6 +70,10 @@ pub struct Omitted {
 impl Omitted {
     pub fn is_empty(&self) -> bool {
         self.paths.is_empty() && !self.is_uncertain
+    }
+
+    pub fn are_most(&self) -> bool {
+        self.paths.len() >= self.saved
     }
 }
 
@@ -87,10 +86,7 @@ impl Visitor for Option<Omitted> {
 
         let omitted = self.get_or_insert_default();
         match seen {
-            Seen::Directory(path) if omitted.directories.len() < DIRECTORIES_MAX => {
-                _ = omitted.directories.insert(path)
-            }
-            Seen::Directory(_) | Seen::Saved(_) => {}
+            Seen::Saved(_) => omitted.saved += 1,
             Seen::Omitted(path) if omitted.paths.len() < PATHS_MAX => {
                 _ = omitted.paths.insert(path)
             }
@@ -99,59 +95,36 @@ impl Visitor for Option<Omitted> {
     }
 }
 
-/// What an earlier archive is to a new one. Each variant says more than those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Relation {
-    /// It is no archive of `tar -g`.
-    NoListings,
-    OtherDirectories,
-    SameDirectories,
-    /// It has saved a file that the new one omits, or may have.
-    HoldsOmitted,
-}
-
 /// Looks for omitted files in an earlier archive. tar writes all directories first, so the search
 /// ends at the first file that they have listed.
 pub struct Search<'a> {
     sought: &'a Omitted,
     first_saved: Option<u64>,
     is_past_listings: bool,
-    pub relation: Relation,
+    pub has_found: bool,
 }
 
 impl Search<'_> {
     pub fn new(sought: &Omitted) -> Search<'_> {
-        Search {
-            sought,
-            first_saved: None,
-            is_past_listings: false,
-            relation: Relation::NoListings,
-        }
+        Search { sought, first_saved: None, is_past_listings: false, has_found: false }
     }
 }
 
 impl Visitor for Search<'_> {
     fn see(&mut self, seen: Seen) {
-        let relation = match seen {
-            Seen::Saved(path) if self.sought.paths.contains(&path) => Relation::HoldsOmitted,
-            Seen::Unknown => Relation::HoldsOmitted,
-            Seen::Directory(path) if self.sought.directories.contains(&path) => {
-                Relation::SameDirectories
-            }
-            Seen::Directory(_) => Relation::OtherDirectories,
-            _ => Relation::NoListings,
-        };
-        self.relation = self.relation.max(relation);
-
         match seen {
-            Seen::Saved(path) => _ = self.first_saved.get_or_insert(path),
+            Seen::Saved(path) => {
+                self.first_saved.get_or_insert(path);
+                self.has_found |= self.sought.paths.contains(&path);
+            }
+            Seen::Unknown => self.has_found = true,
             Seen::UnlistedDirectory => self.is_past_listings = self.first_saved.is_none(),
             Seen::File(path) => self.is_past_listings = self.first_saved == Some(path),
-            _ => {}
+            Seen::Omitted(_) | Seen::Rename => {}
         }
     }
 
     fn is_done(&self) -> bool {
-        self.relation == Relation::HoldsOmitted || self.is_past_listings
+        self.has_found || self.is_past_listings
     }
 }

@@ -37,7 +37,7 @@ mod tests;
 mod trailer;
 mod zstd_frames;
 
-pub use listings::{Omitted, Relation};
+pub use listings::Omitted;
 
 use crate::backup::model::stored_text::Marker;
 use crate::util::threads;
@@ -171,12 +171,13 @@ pub fn compression(start: &[u8]) -> Option<&'static str> {
     compressed::detect(start).map(|format| format.name)
 }
 
-/// Compares the earlier archive `stream` with a new one. Reads only its listings.
-pub fn relate(stream: &mut dyn Read, omitted: &Omitted) -> Relation {
+/// Returns whether `stream` is an archive of `tar -g` that has saved one of the `omitted` files, or
+/// may be. Reads only its listings.
+pub fn holds_any(stream: &mut dyn Read, omitted: &Omitted) -> bool {
     let mut search = Search::new(omitted);
     // A defective archive holds no more than what precedes its defect.
     let _ = search_listings(stream, &mut search, 0);
-    search.relation
+    search.has_found
 }
 
 fn search_listings(stream: &mut dyn Read, search: &mut Search, layers: usize) -> io::Result<()> {
@@ -188,9 +189,7 @@ fn search_listings(stream: &mut dyn Read, search: &mut Search, layers: usize) ->
     } else if let Some(format) = compressed::detect(start).filter(|_| layers < LAYERS_MAX) {
         let mut content = Decompressed::new(format, input)?;
         let searched = search_listings(&mut content, search, layers + 1);
-        if content.is_undecodable {
-            search.relation = Relation::HoldsOmitted;
-        }
+        search.has_found |= content.is_undecodable;
         searched?;
     }
     Ok(())

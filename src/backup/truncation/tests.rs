@@ -159,24 +159,21 @@ fn what_cannot_be_decompressed_is_accepted() {
 
 #[test]
 fn an_omitted_file_is_found_in_the_archive_that_holds_it() {
-    use Relation::*;
-
     // The directory's path needs a long name. `top` precedes it, outside any listing.
     let setup = "d=$(printf z%0150d 1); mv files $d; echo >top; tar() { command tar $@ top $d; }";
     for flags in ["", "--posix", "-z"] {
         for (situation, first, second, expected) in [
-            ("it was saved", "-g 1", "-g 2 --exclude zz", HoldsOmitted),
-            ("it was always excluded", "-g 1 --exclude zz", "-g 2 --exclude zz", SameDirectories),
-            ("another one was excluded", "-g 1 --exclude zeros", "-g 2 --exclude zz", HoldsOmitted),
-            ("nothing is omitted", "-g 1", "-g 2", SameDirectories),
-            ("the names differ", "-g 1 --transform s,^,a/,", "-g 2 --exclude zz", OtherDirectories),
-            ("the first has no listings", "", "-g 2 --exclude zz", NoListings),
+            ("it was saved", "-g 1", "-g 2 --exclude zz", true),
+            ("it was always excluded", "-g 1 --exclude zz", "-g 2 --exclude zz", false),
+            ("another one was excluded", "-g 1 --exclude zeros", "-g 2 --exclude zz", true),
+            ("nothing is omitted", "-g 1", "-g 2", false),
+            ("the first has no listings", "", "-g 2 --exclude zz", false),
         ] {
             let archive = |own: &str| output(&format!("{setup}; tar -c {flags} {own}"));
             let Content::Listed(omitted) = content(&archive(second), 1000) else {
                 panic!("{situation}, {flags}: no listings");
             };
-            assert_eq!(relate(&mut &*archive(first), &omitted), expected, "{situation} {flags}");
+            assert_eq!(holds_any(&mut &*archive(first), &omitted), expected, "{situation} {flags}");
         }
     }
 }
@@ -187,7 +184,7 @@ fn the_search_for_an_omitted_file_reads_no_contents() {
     let Content::Listed(omitted) = content(&archive, 1000) else { panic!("no listings") };
 
     let mut unread = &*archive;
-    assert_eq!(relate(&mut unread, &omitted), Relation::SameDirectories);
+    assert!(!holds_any(&mut unread, &omitted));
     assert!(unread.len() > 1 << 20);
 }
 

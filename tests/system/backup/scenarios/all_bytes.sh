@@ -19,10 +19,10 @@ soon holds srv/state old
 touch srv/{empty,unsized}
 mount --bind /proc/version srv/unsized
 
-# An increment may save most files, and a full archive may exclude most.
+# An increment may save most files, and a full archive may exclude some.
 mkdir src
 for n in {0..9}; do seq 2000 >src/$n; done
-touch src/{a..z}.tmp
+touch src/{a..e}.tmp
 node tar 'stream keep="last 1"'
 archive() { # KIND ARCHIVES_THAT_STAY
     backup store tar -- tar -cJ -g state --exclude '*.tmp' src
