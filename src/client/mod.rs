@@ -188,6 +188,9 @@ impl Files {
                 "it is in a `backup` directory; print it with `keepfs backup restore NODE:/PATH -`",
             ));
         }
+        if tree.is_spilled(ino) {
+            return Err(io::Error::other("it is a large file; read it on the host that wrote it"));
+        }
         tree.read(ino, 0, usize::MAX).map_err(refused)
     }
 

@@ -96,10 +96,17 @@ impl Tree {
         length: usize,
     ) -> Result<Vec<u8>, Refusal> {
         let has_mark = self.inodes.get(ino).and_then(|inode| inode.data_mark()).is_some();
-        let is_spilled = self.xattr(ino, SPILLED_XATTR).is_ok()
-            && self.attributes(ino).is_some_and(|it| it.size == 0);
 
-        if has_mark || is_spilled { Err(Refusal::Invalid) } else { self.read(ino, offset, length) }
+        match has_mark || self.is_spilled(ino) {
+            true => Err(Refusal::Invalid),
+            false => self.read(ino, offset, length),
+        }
+    }
+
+    /// Returns whether the file has outgrown the tree, which then has it as empty.
+    pub(crate) fn is_spilled(&self, ino: Ino) -> bool {
+        self.xattr(ino, SPILLED_XATTR).is_ok()
+            && self.attributes(ino).is_some_and(|it| it.size == 0)
     }
 }
 
