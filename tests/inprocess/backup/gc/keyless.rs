@@ -5,6 +5,7 @@
 
 use super::prune::{
     KEEP_LAST_ONE, NO_GRACE, assert_restic_check_passes, content, pack_bytes, prune,
+    prune_first_manifest,
 };
 use crate::inprocess::backup::harness::cluster::{BackupCluster, bytes, eventually};
 use keepfs::backup::catalog::{Access, Catalog};
@@ -102,7 +103,7 @@ fn the_key_holder_cannot_delete_needed_data_on_other_replicas() {
     world.write(0, &content).unwrap();
     let recovery = world.replicas[0].backup.recovery_key("web1", false).unwrap().secret;
     world.settle();
-    world.tree.drop_manifest(0);
+    prune_first_manifest(&world);
     eventually("one snapshot is left", || (0..3).all(|at| world.files(at, "snapshots").len() == 1));
     // A compromised replica can sign any manifest.
     let needs_nothing = |manifest: &mut Manifest| {

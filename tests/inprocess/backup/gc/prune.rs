@@ -113,6 +113,16 @@ fn expired_snapshots_are_deleted_on_every_replica() {
     assert_healthy(&world, &content(4));
 }
 
+/// Removes the oldest manifest as a prune does, but leaves the indexes and packs alone.
+pub(super) fn prune_first_manifest(world: &BackupCluster) {
+    let first = world.manifests().remove(0);
+    let mark = Note { at: first.finished.clone(), by: "a".into() };
+    world.catalog.amend("web1", &first.name(), &|it| it.going = Some(mark.clone())).unwrap();
+
+    world.run_rounds(Duration::ZERO);
+    world.tree.drop_manifest(0);
+}
+
 /// B20, B30: replicas without the key delete no pack that the key holder still has.
 #[test]
 fn keyless_replicas_keep_packs_that_the_key_holder_still_has() {
@@ -124,7 +134,7 @@ fn keyless_replicas_keep_packs_that_the_key_holder_still_has() {
     let removed = world.files(0, "data").iter().map(|pack| (FileKind::Pack, id(pack))).collect();
     world.write(0, &bytes(2, 1 << 20)).unwrap();
     world.settle();
-    world.tree.drop_manifest(0);
+    prune_first_manifest(&world);
     let last = world.manifests().pop().unwrap();
     let done = Note { at: last.finished, by: "a".into() };
     let false_record = PruneRecord { removed, ..PruneRecord::new(last.repository, done) };

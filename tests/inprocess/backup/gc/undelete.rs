@@ -116,7 +116,7 @@ fn pruned_without_c() -> (BackupCluster, Manifest, Vec<u8>, Vec<PathBuf>) {
     prune(&world, 0, KEEP_LAST_ONE);
     eventually("the first snapshot is deleted", || {
         (0..2).all(|replica| count_present(&world, replica, &packs) == 0)
-            && (0..3).all(|replica| world.files(replica, "snapshots").len() == 1)
+            && (0..2).all(|replica| world.files(replica, "snapshots").len() == 1)
     });
     (world, first, file.unwrap(), packs)
 }
