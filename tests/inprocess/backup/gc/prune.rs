@@ -358,6 +358,8 @@ fn a_replica_deletes_no_pack_while_it_prunes() {
     prune_once();
     world.write(0, &bytes(3, 1000)).unwrap();
     world.settle();
+    // Each replica copies the mark, as it would in a week, so none has to ask a hung peer.
+    world.run_rounds(Duration::ZERO);
     world.tree.set_clock_offset(2 * WEEK);
 
     // This prune forgets the first snapshot, and then waits for receipts.
