@@ -46,7 +46,11 @@ impl Archives<'_> {
 
         let (full, others) = self.before(new)?;
         for earlier in full.iter().chain(others.iter().rev()) {
-            if self.holds_any(earlier, omitted)? {
+            // Damage to an old archive must not keep all later ones from being full.
+            let is_old = full.first().is_some_and(|it| earlier.finished_at() < it.finished_at());
+            let holds_any = self.holds_any(earlier, omitted);
+
+            if holds_any.or_else(|error| if is_old { Ok(false) } else { Err(error) })? {
                 return Ok(Some(Increment { base: Some(earlier.name()) }));
             }
         }

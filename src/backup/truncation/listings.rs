@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// This many hashes take 9 MB.
 const PATHS_MAX: usize = 900_000;
+const FIRST_SAVED_MAX: usize = 10_000;
 /// An entry is a letter and a name, or a whole path for a rename.
 const ENTRY_BYTES_MAX: u64 = 64 << 10;
 
@@ -99,14 +100,15 @@ impl Visitor for Option<Omitted> {
 /// ends at the first file that they have listed.
 pub struct Search<'a> {
     sought: &'a Omitted,
-    first_saved: Option<u64>,
+    /// More than one, because tar lists sockets as saved, and then leaves them out.
+    first_saved: HashSet<u64>,
     is_past_listings: bool,
     pub has_found: bool,
 }
 
 impl Search<'_> {
     pub fn new(sought: &Omitted) -> Search<'_> {
-        Search { sought, first_saved: None, is_past_listings: false, has_found: false }
+        Search { sought, first_saved: HashSet::new(), is_past_listings: false, has_found: false }
     }
 }
 
@@ -114,12 +116,14 @@ impl Visitor for Search<'_> {
     fn see(&mut self, seen: Seen) {
         match seen {
             Seen::Saved(path) => {
-                self.first_saved.get_or_insert(path);
+                if self.first_saved.len() < FIRST_SAVED_MAX {
+                    self.first_saved.insert(path);
+                }
                 self.has_found |= self.sought.paths.contains(&path);
             }
             Seen::Unknown => self.has_found = true,
-            Seen::UnlistedDirectory => self.is_past_listings = self.first_saved.is_none(),
-            Seen::File(path) => self.is_past_listings = self.first_saved == Some(path),
+            Seen::UnlistedDirectory => self.is_past_listings = self.first_saved.is_empty(),
+            Seen::File(path) => self.is_past_listings = self.first_saved.contains(&path),
             Seen::Omitted(_) | Seen::Rename => {}
         }
     }

@@ -53,6 +53,17 @@ for directory in src other src; do backup store two -- tar -c -g $directory.stat
 for day in mon tue; do backup store dated -- tar -c -g dated.state --transform s,^,$day/, src; done
 equal "$(going two) $(going dated)" '0 0'
 
+# Nor does it if most files have changed, but are small.
+node small 'stream keep="last 1"'
+head -c 1M /dev/urandom >other/large
+sleep 0.1
+for day in mon tue; do
+    touch other/{file,second}
+    backup store small -- tar -c -g small.state --transform s,^,$day/, other
+    sleep 0.1
+done
+equal "$(going small)" 0
+
 node app "increment path=$work/srv"
 backup run app
 : >go
