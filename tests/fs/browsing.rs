@@ -192,7 +192,7 @@ fn snapshots_are_read_only_and_only_root_can_browse_their_files() {
     assert_denied("cat $b/backup/node/db/snapshots/latest/stream");
     let read = "other cat $b$n/snapshots/latest/manifest | grep -c signature";
     assert_eq!(browsing.sh(&format!("{other}; {read}")), "1");
-    browsing.sh("echo user:65534 > $a/backup/node/db/readers");
+    browsing.sh("chmod 644 $a/backup/node/db/backup; echo user:65534 > $a/backup/node/db/readers");
     let read = "other cat $b/backup/node/db/snapshots/latest/stream";
     assert_eq!(browsing.sh(&format!("{other}; {read}")), "dump");
 }

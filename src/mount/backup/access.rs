@@ -5,7 +5,7 @@ use crate::backup_api::readers::{Reader, is_operator, named_readers};
 use crate::mount::options::{gid_of, uid_of};
 use crate::mount::{Caller, MountCore};
 use crate::procfs::capabilities::FileRights;
-use crate::tree::{Attributes, Ino, Kind, NOBODY, Tree};
+use crate::tree::{Attributes, Ino, Kind, NOBODY};
 use std::ops::Range;
 
 /// One bit of a mode.
@@ -16,19 +16,9 @@ pub(in crate::mount) enum Access {
     Search = 0o1,
 }
 
-/// Returns an inode's attributes for the kernel. That checks the mode before it asks the mount, and
-/// must let the named readers of a stream through to [`MountCore::may_read_streams`].
-pub(in crate::mount) fn shown_attributes(tree: &Tree, ino: Ino) -> Option<Attributes> {
-    let file = tree.attributes(ino)?;
-    let has_readers = file.kind == Kind::Stream
-        && tree.directory_of(ino).is_some_and(|node| !named_readers(tree, node).is_empty());
-
-    Some(if has_readers { Attributes { mode: file.mode | 0o444, ..file } } else { file })
-}
-
 impl MountCore {
     /// Returns whether the caller may read the streams of the node whose `backup` is `file`. The
-    /// mode has no say in that. May block to look up names.
+    /// mode admits nobody. May block to look up names.
     pub(in crate::mount) fn may_read_streams(&self, caller: Caller, file: &Attributes) -> bool {
         let is_squashed = self.cluster.squashes(caller.uid);
         let uid = if is_squashed { NOBODY } else { caller.uid };

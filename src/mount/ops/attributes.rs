@@ -2,7 +2,6 @@
 
 use super::atomic::Occasion;
 use crate::cluster::{Answer, Failure};
-use crate::mount::backup::access::shown_attributes;
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::handles::grant::Access;
 use crate::mount::handles::{Handle, HandleKind, Truncation};
@@ -72,7 +71,7 @@ impl Mount {
         }
         self.core.handles.note_getattr(ino, caller.pid);
         let _reply_lock = self.core.lock_replies();
-        let attributes = shown_attributes(&self.core.cluster.tree(), ino);
+        let attributes = self.core.cluster.tree().attributes(ino);
         let attributes = attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino));
         // ESTALE rather than ENOENT, so that the kernel resolves the path again.
         let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
@@ -403,7 +402,7 @@ impl Mount {
 
     pub(in crate::mount) fn reply_attributes(&self, ino: Ino, reply: ReplyAttr) {
         let _reply_lock = self.core.lock_replies();
-        let attributes = shown_attributes(&self.core.cluster.tree(), ino);
+        let attributes = self.core.cluster.tree().attributes(ino);
         match attributes.or_else(|| self.core.cache.unlinked.last_attributes(ino)) {
             Some(attributes) => reply.attr(&self.core.attr_ttl(ino), &self.core.attr(&attributes)),
             None => reply.error(Errno::ESTALE),

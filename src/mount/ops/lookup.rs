@@ -2,7 +2,6 @@
 
 use crate::cluster::Failure;
 use crate::limits::NAME_BYTES_MAX;
-use crate::mount::backup::access::shown_attributes;
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::{PastInode, is_history_inode};
 use crate::mount::kernel::attr::{GENERATION, TTL, TTL_NONE};
@@ -57,7 +56,7 @@ impl Mount {
                 });
             }
             Ok(ino) => {
-                let attributes = shown_attributes(&tree, ino);
+                let attributes = tree.attributes(ino);
                 self.core.cache.queue_lookups.record_lookup(&tree, caller.pid, (parent, name), ino);
                 if ttl == TTL_NONE && tree.ticket(ino).is_some() {
                     self.tickets.record_lookup(caller, parent, name, ino);

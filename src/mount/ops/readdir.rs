@@ -5,7 +5,6 @@
 
 use super::dir_reply::{DOT, DOT_DOT, DirReply, tree_cookie};
 use crate::cluster::Failure;
-use crate::mount::backup::access::shown_attributes;
 use crate::mount::backup::snapshots::is_snapshot_inode;
 use crate::mount::history::is_history_inode;
 use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
@@ -182,7 +181,7 @@ impl Mount {
             if !unsubscribed.is_empty() {
                 return true;
             }
-            let Some(attributes) = shown_attributes(tree, entry.ino) else { return true };
+            let Some(attributes) = tree.attributes(entry.ino) else { return true };
             let name = OsStr::from_bytes(entry.name);
             let name_ttl = self.core.entry_ttl(tree, directory, entry.name);
             let ttl = name_ttl.min(self.core.attr_ttl(entry.ino));

@@ -141,8 +141,9 @@ impl Snapshots {
                 let owner = info.stream.map(|stream| self.core.view.effective(stream));
                 let daemon = (geteuid().as_raw(), getegid().as_raw());
                 let (uid, gid) = owner.map_or(daemon, |it| (it.uid, it.gid));
-                // OPEN decides about the named readers.
-                let mode = if info.has_readers { 0o444 } else { 0o400 };
+                // OPEN decides about the named readers. A copy gets this mode, so it is no wider
+                // than that of `backup`.
+                let mode = owner.filter(|_| info.has_readers).map_or(0o400, |it| it.mode & 0o444);
                 attr::file_attr(&Attributes { mode, uid, gid, size, stored: size, ..base })
             }
             Part::Latest => {

@@ -71,7 +71,7 @@ impl Mount {
         if writable && !writes_only && self.would_map_unprotected(caller, ino, session) {
             return reply.error(Errno::EIO);
         }
-        // The mode of a stream governs only writing.
+        // The readers of a stream are checked by their names.
         let reads = !writes_only && attributes.is_none_or(|it| it.kind != Kind::Stream);
         if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, reads, writable) {
             return reply.error(Errno::EACCES);

@@ -19,10 +19,16 @@ how = struct.pack('QQQ', os.O_RDWR, 0, 0)
 os.read(ctypes.CDLL(None).syscall(437, -100, b'$db/backup', how, len(how)), 9)" # openat2
 as 1001 sh -c "echo dump >$db/backup"
 
-: the owner and the named readers need no mode
+: a name widens no mode, which a copy would get
 chown 1002 $db/backup
 chmod 600 $db/backup
 equal "$(ways 1001) $(ways 1002)" '0 4'
+echo user:1001 >$db/readers
+equal "$(stat -c %a {o,h}/backup/node/db/{backup,snapshots/latest/stream} | xargs)" '600 400 600 400'
+equal "$(ways 1001)" 0
+
+: a named reader needs the read bit too
+chmod 644 $db/backup
 for reader in user:1001 'user:1 group:500' '*'; do
     echo "$reader" >$db/readers
     equal "$reader $(ways 1001)" "$reader 4"
