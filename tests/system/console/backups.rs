@@ -233,7 +233,9 @@ fn viewers_and_observers_read_no_more_than_through_a_mount() {
     assert_eq!((remote_status(), run(&remote, "db", "full").status), (403, 403));
     sh(&cluster, "chmod 644 $n/db/backup; echo user:1001 > $n/db/readers");
     assert_eq!(download(&viewer, "db", &dump, None).status, 403);
-    sh(&cluster, "echo '*' > $n/db/readers");
+    sh(&cluster, "echo '*' > $n/db/readers; chmod 600 $n/db/backup");
+    assert_eq!(download(&viewer, "db", &dump, None).status, 403);
+    sh(&cluster, "chmod 644 $n/db/backup");
     assert_eq!(download(&viewer, "db", &dump, None).text(), "dump\n");
     assert_eq!(remote_status(), 403, "a squashed observer reads no other host's stream");
 

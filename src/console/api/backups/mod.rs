@@ -24,7 +24,7 @@ use crate::console::{error::ApiError, route::Route};
 ///   `.history`, `snapshots`, `prune` and `paused` in it;
 /// - `period`, `keep`, and next runs after the first, if every user may also read its `strategy`
 ///   and all shared strategies;
-/// - a stream, if the node's `readers` file has `*`.
+/// - a stream, if the node's `readers` file has `*`, and the mode of `backup` lets every user read.
 ///
 /// For a viewer, commands and the messages that may quote one are `null`. Files, comparisons and
 /// archives are refused, whatever the files' modes.

@@ -33,7 +33,7 @@ impl<'a> PublicNode<'a> {
     /// Returns whether every user may read the node's streams.
     pub fn has_public_streams(&self) -> bool {
         let backup = self.entry("backup").and_then(|ino| self.tree.attributes(ino));
-        backup.is_some_and(|it| it.kind == Kind::Stream)
+        backup.is_some_and(|it| it.kind == Kind::Stream && is_public(self.tree, it.ino))
             && named_readers(self.tree, self.directory).contains(&Reader::Everyone)
     }
 

@@ -71,9 +71,7 @@ impl Mount {
         if writable && !writes_only && self.would_map_unprotected(caller, ino, session) {
             return reply.error(Errno::EIO);
         }
-        // The readers of a stream are checked by their names.
-        let reads = !writes_only && attributes.is_none_or(|it| it.kind != Kind::Stream);
-        if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, reads, writable) {
+        if is_squashed && !self.core.cluster.tree().opens_for_nobody(ino, !writes_only, writable) {
             return reply.error(Errno::EACCES);
         }
         match (action, attributes) {

@@ -37,4 +37,7 @@ equal "$(kept single)" 1
 machine owner db1.north.test --backups
 echo '*' >$nodes/single/readers
 setfattr -n user.keepfs.root_squash -v 1 o
+chmod 600 $nodes/single/backup
+soon not on new cat new/backup/node/single/backup
+chmod 644 $nodes/single/backup
 soon on new grep new new/backup/node/single/backup
