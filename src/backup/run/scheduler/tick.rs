@@ -9,6 +9,7 @@ use crate::backup::run::status::pause::PAUSED;
 use crate::backup::run::status::record::Survey;
 use crate::backup::run::status::task_status::{self, ABORTED};
 use crate::backup::transfer::peers::{CLIENT, COPIES};
+use crate::backup_api::readers::READERS;
 use crate::cluster::{BackupAdvice, UNHEALTHY};
 use crate::tree::Ino;
 use std::collections::BTreeSet;
@@ -135,8 +136,8 @@ impl Scheduler {
         // coordinator, a change of it signals that the node's health may have changed.
         let is_judged = is_coordinator || self.is_mine(node);
         let names = ["host", "strategy", ABORTED, PAUSED].into_iter();
-        // The mode of `backup` says who can read the node's streams.
-        let names = names.chain(["status", "backup"].into_iter().filter(|_| is_judged));
+        // The owner of `backup` and `readers` say who can read the node's streams.
+        let names = names.chain(["status", "backup", READERS].into_iter().filter(|_| is_judged));
 
         let find = |name: &str| self.backup_dir.0.tree().lookup(node.directory, name.as_bytes());
         let mut inodes = Vec::from_iter(names.flat_map(find).chain([node.directory]));

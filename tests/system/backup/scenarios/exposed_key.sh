@@ -28,6 +28,7 @@ node small 'stream keep="last 9"'
 backup store small <etc/f
 never backup store small <key
 backup accept small
+: >$nodes/small/readers
 is_fine
 echo group:500 >$nodes/small/readers
 is_exposed small
