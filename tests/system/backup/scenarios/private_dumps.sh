@@ -85,7 +85,9 @@ task() { echo "full command='echo $1' notify='echo \"\$KEEPFS_ALARM\" >>$work/to
 { task hunter1; task hunter2; task other; } >$nodes/secret/strategy
 backup run secret >>run.log
 has_alarms() { [ "$(grep -c '^secret: the node is private' o/backup/alarms) $(wc -l <told)" = "$1 $1" ]; }
-{ task hunter2; task other; } >$nodes/secret/strategy
+# In one write, because the task `other` would be gone between two, and raise its own alarm.
+{ task hunter2; task other; } >two_tasks
+cat two_tasks >$nodes/secret/strategy
 soon has_alarms 1
 task other >$nodes/secret/strategy
 soon has_alarms 2
