@@ -51,7 +51,7 @@ pub fn accept(
     let mut sources = BTreeSet::new();
     let mut selected = target.selected(catalog);
     selected.retain(|(_, it)| target.is_latest() || is_acceptable(it));
-    selected.retain(|(_, it)| sources.insert((it.series(), it.restic_host().map(str::to_owned))));
+    selected.retain(|(_, it)| sources.insert(it.source_key()));
 
     let mut accepted = Vec::new();
     for (name, _) in selected.into_iter().filter(|(_, it)| is_acceptable(it)) {

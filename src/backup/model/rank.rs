@@ -43,6 +43,12 @@ impl Manifest {
         Group { series: self.series(), writer: writer.map(str::to_owned) }
     }
 
+    /// Returns what tells the snapshot's source from the node's others: its series, and the host
+    /// name of a restic client.
+    pub(crate) fn source_key(&self) -> (String, Option<String>) {
+        (self.series(), self.restic_host().map(str::to_owned))
+    }
+
     /// Returns the host name that a restic client has stated, or `None` if another wrote it.
     pub(crate) fn restic_host(&self) -> Option<&str> {
         let run = self.run.as_ref().filter(|run| run.strategy == RESTIC)?;

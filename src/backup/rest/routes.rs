@@ -212,7 +212,7 @@ impl RestHandler {
         let mut newer = BTreeSet::new();
 
         for (_, it) in newest_first(&*self.catalog, node)?.filter(|(_, it)| it.is_kept()) {
-            let is_newest = sources.insert((it.series(), it.restic_host().map(str::to_owned)));
+            let is_newest = sources.insert(it.source_key());
             if is_newest && !local.contains(&it.snapshot) {
                 files.retain(|file| newer.contains(&file.id));
                 break;

@@ -8,6 +8,7 @@
 
 use super::await_request;
 use crate::backup_api::backup_files::BackupFileKind;
+use crate::backup_api::readers::is_operator;
 use crate::backup_api::streams::{COMMIT, RESTORE, StreamStore};
 use crate::limits::CONTROL_WRITE_BYTES_MAX;
 use crate::mount::backup::spool::SpooledBackups;
@@ -17,7 +18,6 @@ use crate::mount::kernel::write_reply::WriteReply;
 use crate::mount::locks::Locks;
 use crate::mount::{Caller, MountCore};
 use fuser::Errno;
-use rustix::process::geteuid;
 use std::sync::Arc;
 
 /// The part of a mount that serves writes to backup control files and strategies.
@@ -72,7 +72,7 @@ impl BackupControls {
         reply: WriteReply,
     ) {
         let Some(streams) = &self.store else { return reply.error(Errno::ENOTSUP) };
-        if *file == RESTORE && ![0, geteuid().as_raw()].contains(&caller.uid) {
+        if *file == RESTORE && !is_operator(caller.uid) {
             return reply.error(Errno::EPERM);
         }
         // Discard the `O_TRUNC`: the written data is a request, not the file's new content.
