@@ -31,6 +31,7 @@ struct Hit {
     message: String,
     /// The value of the limit at that time, if it can be raised.
     value: Option<u64>,
+    is_harmless: bool,
 }
 
 impl LimitHits {
@@ -39,7 +40,12 @@ impl LimitHits {
     pub fn note(&self, refusal: Refusal, usage: impl FnOnce() -> Usage) {
         let usage = LazyCell::new(usage);
         if let Some((limit, message)) = explain(refusal, || *usage) {
-            self.insert(limit, message, value_of(limit, &usage));
+            // These limits are fixed, and concern only the request or the file that it names.
+            let is_harmless = matches!(
+                refusal,
+                Refusal::NameTooLong | Refusal::XattrTooBig | Refusal::TooManyLinks
+            );
+            self.insert(limit, message, value_of(limit, &usage), is_harmless);
         }
     }
 
@@ -57,10 +63,10 @@ impl LimitHits {
     }
 
     pub(crate) fn record(&self, limit: &'static str, message: String) {
-        self.insert(limit, message, None);
+        self.insert(limit, message, None, false);
     }
 
-    fn insert(&self, limit: &'static str, message: String, value: Option<u64>) {
+    fn insert(&self, limit: &'static str, message: String, value: Option<u64>, is_harmless: bool) {
         let at = clock::now();
         let mut reached = self.0.lock();
         let logged_at = reached.get(limit).map(|seen| seen.logged_at);
@@ -69,7 +75,7 @@ impl LimitHits {
             warn!("a change was refused: {message}");
         }
         let logged_at = logged_at.filter(|_| !is_due).unwrap_or(at);
-        reached.insert(limit, Hit { at, logged_at, message, value });
+        reached.insert(limit, Hit { at, logged_at, message, value, is_harmless });
     }
 
     /// Like [`LimitHits::lately`], without the limits that have been raised since.
@@ -93,6 +99,7 @@ impl LimitHits {
             limit: (*limit).to_owned(),
             secs_ago: now.saturating_sub(hit.at) / 1_000_000_000,
             says: hit.message.clone(),
+            harmless: hit.is_harmless,
         });
         hits.collect()
     }

@@ -142,6 +142,15 @@ pub struct ReachedLimit {
     pub secs_ago: u64,
     /// A message that states the limit and how to raise it.
     pub says: String,
+    /// Whether the request was invalid in itself, so that an operator has nothing to do.
+    #[serde(default)]
+    pub(crate) harmless: bool,
+}
+
+impl std::fmt::Display for ReachedLimit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "limit reached {} ago: {}", crate::util::units::age(self.secs_ago), self.says)
+    }
 }
 
 /// The state of one member, as seen from this host.

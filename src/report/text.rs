@@ -36,7 +36,7 @@ pub(crate) fn status(status: &Status) -> String {
     let mut fields = fields(status);
     fields.push(("verdict", Verdict::of(&problems).word().into()));
 
-    let mut text = pairs(&fields);
+    let mut text = pairs(&fields) + &harmless_limits(status);
     for Problem { kind, severity, message, remedy, .. } in problems {
         let line = match kind {
             Kind::NoQuorum => "this host cannot write".into(),
@@ -106,7 +106,12 @@ pub(crate) fn details(status: &Status, is_verbose: bool) -> String {
     let mut fields = fields(status);
     fields.retain(|(name, _)| is_verbose || !RAFT_DETAILS.contains(name));
 
-    pairs(&fields) + "\n" + &members(&status.members)
+    pairs(&fields) + &harmless_limits(status) + "\n" + &members(&status.members)
+}
+
+/// Renders the limits that were reached, and are no problem.
+fn harmless_limits(status: &Status) -> String {
+    status.reached.iter().filter(|it| it.harmless).map(|it| escape::line(it) + "\n").collect()
 }
 
 fn fields(status: &Status) -> Vec<(&'static str, String)> {

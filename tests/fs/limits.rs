@@ -100,6 +100,12 @@ fn m7_limits_are_reported_and_can_be_raised() {
     assert_rejected(&cluster, "touch $a/t/$(printf %0256d 0)", "File name too long");
     assert_reported(&cluster, "extended attributes are limited to");
     assert_reported(&cluster, "names are limited to 255 bytes");
+    // Only the limits that an operator can raise are problems.
+    let problems =
+        |host| cluster.sh(&format!("jq -r '.problems[].message' ${host}/.keepfs/status.json"));
+    assert!(!problems("a").contains("are limited to 255"), "{}", problems("a"));
+    assert!(!problems("a").contains("extended attributes"), "{}", problems("a"));
+    assert!(problems("b").contains("--tree-size"), "{}", problems("b"));
     let invalid = cluster.try_sh(&format!("{limits} --file-size 17MiB"), TIMEOUT);
     assert!(
         invalid.code == Some(1) && invalid.err.contains("4096 to 16777216 bytes"),

@@ -459,9 +459,9 @@ fn add_limits(found: &mut Vec<Problem>, status: &Status) {
         }
     }
 
-    for reached in &status.reached {
+    for reached in status.reached.iter().filter(|it| !it.harmless) {
         found.push(Kind::LimitReached.problem(
-            format!("limit reached {} ago: {}", age(reached.secs_ago), reached.says),
+            reached,
             "check the program whose change was refused; this warning ends after an hour, or when \
              the tree's own limit is raised",
         ));
