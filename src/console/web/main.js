@@ -4,6 +4,7 @@
 // poll, which ends when the tree changes or after a few seconds.
 
 import { ApiError, hasToken, hostStatus, isStale, pollError, pollStatus, setToken } from './api.js';
+import { setLoggedIn } from './dialogs.js';
 import { h, patch } from './dom.js';
 import { sentence } from './format.js';
 import { loginPage, tokenIn } from './login.js';
@@ -33,16 +34,18 @@ let cachedRole = null;
 
 function render() {
   const root = document.getElementById('app');
+  const status = hostStatus();
+  const isLoggedIn = hasToken() && status?.login.role === cachedRole;
+  setLoggedIn(isLoggedIn);
   if (!hasToken()) {
     document.title = 'Log in · keepfs';
     return patch(root, loginPage({ error: pollError(), onLogin: logIn }));
   }
-  const status = hostStatus();
   document.title = [view?.page.title, status?.host, 'keepfs'].filter(Boolean).join(' · ');
   const isLoading = view?.url !== currentUrl();
   const connectionError = pollError();
   const frame = { sections: SECTIONS, status, connectionError, isLoading, onLogout: logOut };
-  patch(root, shell(frame, status?.login.role === cachedRole && view && renderView(view)));
+  patch(root, shell(frame, isLoggedIn && view && renderView(view)));
 }
 
 function renderView({ page, params, data, error }) {
@@ -96,7 +99,11 @@ async function followChanges() {
   for (;;) {
     if (hasToken()) await pollStatus();
     const role = hostStatus()?.login.role;
-    if (role && cachedRole && role !== cachedRole) return location.reload();
+    if (role && cachedRole && role !== cachedRole) {
+      // The user can decline the reload, to keep a draft.
+      render();
+      return location.reload();
+    }
     cachedRole ??= role ?? null;
     // A load renders when it ends. A slow one must not delay the banner.
     if (!hasToken() || pollError() || pendingLoad) render();

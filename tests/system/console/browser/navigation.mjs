@@ -101,6 +101,38 @@ await run({
     assert.equal(await page.getByLabel('Text of the file').inputValue(), 'unsaved');
   },
 
+  async 'a dialog ends with its login, and returns only if it has typed text'() {
+    const page = await open(host, '/tree?path=/secret/file');
+    const press = (name) => page.getByRole('button', { name, exact: true }).click();
+    const loseLogin = async (openDialog) => {
+      const admin = await sh('keepfs console login --role admin --token --at $a');
+      await submitToken(page, admin);
+      await openDialog();
+      await shows(page.getByRole('dialog'), 'secret');
+      await sh('keepfs console revoke --at $a "$1"', admin);
+      await shows(page, 'This login was revoked');
+      assert.doesNotMatch(await page.content(), /<dialog|secret/);
+    };
+
+    await sh('mkdir $a/secret; echo old > $a/secret/file');
+    await loseLogin(async () => {
+      await press('Edit');
+      await page.getByLabel('Text of the file').fill('secret');
+      await press('Review and save');
+    });
+    await loseLogin(async () => {
+      await page.getByRole('link', { name: 'secret', exact: true }).click();
+      await press('New file');
+      await page.getByLabel('Name', { exact: true }).fill('new');
+      await page.getByLabel('Content', { exact: true }).fill('unsaved');
+    });
+
+    await submitToken(page, host.admin);
+    await press('Create');
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+    assert.equal(await sh('sync $a; cat $a/secret/{file,new}'), 'old\nunsaved');
+  },
+
   async 'the chosen theme survives a reload'() {
     const page = await login(host, 'viewer');
     const color = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);

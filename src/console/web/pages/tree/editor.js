@@ -1,7 +1,7 @@
 // Edits a text file. A draft lives outside the page's data, so only the user can end it.
 
 import { post } from '../../api.js';
-import { confirmAction, toast } from '../../dialogs.js';
+import { confirmAction, confirmDiscard, toast } from '../../dialogs.js';
 import { h } from '../../dom.js';
 import { sentence } from '../../format.js';
 import { refresh } from '../../router.js';
@@ -80,9 +80,9 @@ function conflict(isGone) {
 }
 
 async function save(draft, stat) {
-  const { path, base } = draft;
+  const { path, base, typed } = draft;
   if (!isModified(draft)) return toast('The file already has this text.', 'info');
-  const edit = { path, revision: base.revision, text: fromEditable(draft.typed, base.text) };
+  const edit = { path, revision: base.revision, text: fromEditable(typed, base.text) };
   draft.error = null;
   const preview = await post('tree/edit/preview', edit).catch((error) => {
     draft.error = error.message;
@@ -100,12 +100,12 @@ async function save(draft, stat) {
   }));
   if (!isSaved) return;
   toast(`Saved ${path}.`);
-  close(draft);
+  // What the user typed while the preview was loading has not been saved.
+  if (draft.typed === typed) close(draft);
 }
 
 async function discard(draft) {
-  const question = { title: 'Discard your draft?', confirmLabel: 'Discard', danger: true };
-  if (!isModified(draft) || (await confirmAction({ ...question, action() {} }))) close(draft);
+  if (!isModified(draft) || (await confirmDiscard('Discard your draft?'))) close(draft);
 }
 
 function close(draft) {
