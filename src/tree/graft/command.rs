@@ -72,6 +72,10 @@ impl Edit {
         Edit { path: path.to_vec(), operation: Operation::Expect(guard) }
     }
 
+    pub fn remove(path: &[u8]) -> Edit {
+        Edit { path: path.to_vec(), operation: Operation::Remove }
+    }
+
     /// Returns whether the edit is meant to leave its path with another owner or group than `tree`
     /// shows. Only root can give files away.
     pub fn misses_owner(&self, tree: &Tree) -> bool {

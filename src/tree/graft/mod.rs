@@ -21,6 +21,7 @@ mod tests;
 
 pub(crate) use caller::{Action, Caller, Shown};
 pub(crate) use command::{Edit, EditBatch, RefusedEdit};
+pub(crate) use guard::Guard;
 pub(crate) use one_step::OneStep;
 pub(crate) use plan::{Extra, PlanError, PlannedEdit, Planner};
 pub(crate) use publication::{Publication, PublishedEdit, Publisher};

@@ -60,6 +60,19 @@ pub(super) fn read_only(tree: &Tree, ino: Ino) -> Option<ReadOnly> {
     }
 }
 
+pub(super) fn is_current(tree: &Tree, path: &TreePath, RevisionTag(seen): RevisionTag) -> bool {
+    tree.at_path(&path.0).and_then(|ino| tree.revision(ino)) == Some(seen)
+}
+
+/// Refuses a text before the tree does, whose refusal would become a problem of the cluster.
+pub(super) fn check_size(tree: &Tree, text: &str) -> Result<(), ApiError> {
+    let limit = TEXT_BYTES_MAX.min(tree.usage().limits.file_bytes as usize);
+    if text.len() > limit {
+        return Err(ApiError::TooLarge(format!("the text exceeds the limit of {limit} bytes")));
+    }
+    Ok(())
+}
+
 /// Makes the checks of an edit and returns its `diff`. It changes nothing.
 pub(super) fn preview(call: &Call) -> Reply {
     let edit: Edit = call.body()?;
@@ -88,7 +101,7 @@ impl Edit {
     /// Returns the file's text in `tree`, if the edit may replace it.
     fn check(&self, call: &Call, tree: &Tree) -> Result<String, ApiError> {
         let Edit { path, revision: RevisionTag(seen), text } = self;
-        if tree.at_path(&path.0).and_then(|ino| tree.revision(ino)) != Some(*seen) {
+        if !is_current(tree, path, self.revision) {
             return Err(self.conflict());
         }
         let old = match read_only(tree, seen.ino) {
@@ -96,10 +109,7 @@ impl Edit {
             None => file_text(tree, seen.ino).ok_or(ReadOnly::NotText),
         };
         let old = old.map_err(|why| ApiError::Forbidden(format!("cannot edit {path}: {why}")))?;
-        let limit = TEXT_BYTES_MAX.min(tree.usage().limits.file_bytes as usize);
-        if text.len() > limit {
-            return Err(ApiError::TooLarge(format!("the text exceeds the limit of {limit} bytes")));
-        }
+        check_size(tree, text)?;
         for strategy in self.strategy_paths(tree) {
             if let Some(fault) =
                 call.host().streams.strategy_fault(tree, &strategy, text.as_bytes())

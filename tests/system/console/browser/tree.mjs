@@ -137,6 +137,12 @@ await run({
     await dialog.getByLabel('Name').fill(MARKUP);
     await dialog.getByLabel('Content').fill('first\n');
     await check(page, 'tree-create');
+    const question = role(page, 'dialog', 'Discard what you have typed?');
+    // A browser does not let a page prevent several of them in a row.
+    for (const state of ['visible', 'detached', 'visible', 'detached']) {
+      await page.keyboard.press('Escape');
+      await question.waitFor({ state });
+    }
     await confirm(page, 'Create');
     assert.equal(await stored(`/notes/${MARKUP}`), 'first\n');
 
@@ -146,6 +152,7 @@ await run({
       '/nowhere/x': 'does not exist',
       '/lock/x': 'has the role locks',
       '/backup/strategy/x': 'belongs to the backups',
+      ['n'.repeat(256)]: 'at most 255 bytes',
     };
     for (const [path, refusal] of Object.entries(refusals)) {
       await dialog.getByLabel('New path').fill(path);
@@ -156,11 +163,40 @@ await run({
     await confirm(page, 'Rename');
     await page.getByRole('heading', { name: 'renamed' }).waitFor();
 
+    for (const action of ['Rename', 'Delete']) {
+      await press(page, action);
+      await change('echo "before $1" > notes/new; mv notes/new notes/renamed', action);
+      await press(dialog, action);
+      await shows(dialog, 'has changed since you read it');
+      await confirm(page, 'Cancel');
+      await shows(page, `before ${action}`);
+    }
     await press(page, 'Delete');
     await confirm(page, 'Delete');
     assert.equal(await sh('sync $a; test ! -e $a/notes/renamed; cat $a/notes/*'), 'kept');
     assert.match(await sh('keepfs undo $a/notes/renamed'), /reverted: .*console/);
-    assert.equal(await stored('/notes/renamed'), 'first\n');
+    assert.equal(await stored('/notes/renamed'), 'before Delete\n');
+  },
+
+  async 'a refused file is no problem of the cluster, and its text goes only after a question'() {
+    await change('keepfs limits --file-size 4KiB --at $b');
+    const page = await login(a, 'admin', '/tree');
+    const dialog = page.getByRole('dialog');
+    await press(page, 'New file');
+    for (const [name, text, refusal] of [
+      ['é'.repeat(128), 'short', 'at most 255 bytes'],
+      ['large', 'x'.repeat(4097), 'limit of 4096 bytes'],
+    ]) {
+      await dialog.getByLabel('Name').fill(name);
+      await dialog.getByLabel('Content').fill(text);
+      await press(dialog, 'Create');
+      await shows(dialog, refusal);
+    }
+    assert.doesNotMatch(await stored('/.keepfs/status'), /limit reached/);
+
+    await press(dialog, 'Cancel');
+    await press(page, 'Discard');
+    await dialog.first().waitFor({ state: 'detached' });
   },
 
   async 'a draft survives a conflict, a removal and a lost quorum'() {

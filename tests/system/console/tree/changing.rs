@@ -74,6 +74,35 @@ fn an_edit_never_overwrites_a_concurrent_change() {
 }
 
 #[test]
+fn a_removal_or_a_rename_leaves_a_changed_file_alone() {
+    let Some(cluster) = start(1) else { return };
+    let api = &cluster.console(0, Role::Admin);
+    let seen = || json!({"path": "/f", "revision": read(api, "stat", "/f", &[])["revision"]});
+    for change in ["echo theirs > f", "echo theirs > g; mv g f", "rm f; ln -s theirs f"] {
+        cluster.sh("rm -f $a/f; echo old > $a/f");
+        let mut request = seen();
+        cluster.sh(&format!("cd $a; {change}"));
+        api.post("tree/remove", request.clone()).expect(409, "has changed");
+        request["to"] = "/moved".into();
+        api.post("tree/rename", request).expect(409, "has changed");
+
+        api.post("tree/remove", seen()).ok();
+        cluster.sh("sync $a; test ! -e $a/f -a ! -L $a/f");
+    }
+
+    // Of a save and a removal that have seen the same file, one fails.
+    for _ in 0..10 {
+        cluster.sh("sync $a; echo old > $a/f");
+        let requests = [("tree/edit", draft(api, "/f", "new")), ("tree/remove", seen())];
+        let statuses = thread::scope(|scope| {
+            let racers = requests.map(|(to, body)| scope.spawn(move || api.post(to, body).status));
+            racers.map(|racer| racer.join().unwrap())
+        });
+        assert!(matches!(statuses, [200, 409] | [409, 200]), "{statuses:?}");
+    }
+}
+
+#[test]
 fn special_files_are_validated_or_refused() {
     let Some(cluster) = start(1) else { return };
     let api = &cluster.console(0, Role::Admin);

@@ -7,9 +7,10 @@ import { navigate } from '../../router.js';
 import { changeButton } from './buttons.js';
 import { parentOf, treeUrl } from './paths.js';
 
-export function nameButtons(path, { kind }) {
+// A request carries the revision on display, so it cannot affect a file that the user has not seen.
+export function nameButtons(path, { kind, revision }) {
   if (/^\/backup(\/|$)/.test(path)) return null;
-  const button = (label, action) => changeButton('small', label, () => action(path));
+  const button = (label, action) => changeButton('small', label, () => action(path, revision));
   return h('div.actions', kind === 'directory'
     ? button('New file', create)
     : [button('Rename', rename), button('Delete', remove)]);
@@ -27,24 +28,24 @@ function create(directory) {
   });
 }
 
-function rename(path) {
+function rename(path, revision) {
   const resolve = (to) => (to.startsWith('/') ? to : `${parentOf(path)}/${to}`);
   return confirmAction({
     title: `Rename ${path}`,
     fields: { to: { label: 'New path', value: path } },
     confirmLabel: 'Rename',
-    action: ({ to }) => post('tree/rename', { path, to: resolve(to) }).then(show),
+    action: ({ to }) => post('tree/rename', { path, revision, to: resolve(to) }).then(show),
   });
 }
 
-function remove(path) {
+function remove(path, revision) {
   return confirmAction({
     title: `Delete ${path}?`,
     body: h('p', 'It disappears on every host. While the history has it, an undo brings it back.'),
     confirmLabel: 'Delete',
     danger: true,
     async action() {
-      await post('tree/remove', { path });
+      await post('tree/remove', { path, revision });
       toast(`Deleted ${path}.`);
       show({ path: parentOf(path) });
     },
