@@ -347,7 +347,7 @@ impl Drop for WriteGuard<'_> {
 /// Selects the tasks that a request names: those called `word`, or, if `word` is a kind, all tasks
 /// with their kind overridden. [`ALL_TASKS`] selects all, each with its own kind.
 pub fn select_tasks(tasks: Vec<Task>, word: &str) -> Result<Vec<Task>, String> {
-    let by_name: Vec<Task> = tasks.iter().filter(|task| task.name == word).cloned().collect();
+    let by_name: Vec<Task> = tasks.iter().filter(|task| task.is_called(word)).cloned().collect();
     if !by_name.is_empty() {
         return Ok(by_name);
     }

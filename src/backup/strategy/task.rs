@@ -1,6 +1,7 @@
 //! A task: everything that one entry of a node's `strategy` says.
 
 use super::{STREAM, Strategy};
+use crate::util::escape;
 
 /// One entry of a node's `strategy`: a named strategy with the node's overrides applied.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,5 +36,14 @@ impl Task {
             true => self.name.clone(),
             false => format!("{} {}", self.name, self.strategy.subject()),
         }
+    }
+
+    /// Returns whether `word` is the task's name, or its id as a report shows it.
+    pub(crate) fn is_called(&self, word: &str) -> bool {
+        let paths = self.strategy.paths.iter().map(|path| escape::message(path.display()));
+        let command = self.strategy.command.as_ref().map(escape::message);
+        let source = command.unwrap_or_else(|| Vec::from_iter(paths).join(" "));
+
+        word == self.name || word.trim() == format!("{} {source}", self.name).trim()
     }
 }

@@ -105,11 +105,12 @@ fn as_table(nodes: &[NodeStatus]) -> String {
         let mut copies = format!("{} of {}", good.len(), brief.copies.len());
         copies.extend(others.iter().map(|(holder, state)| format!(", {holder}={state}")));
 
+        let last_good = brief.age_seconds.or(brief.last_good_seconds);
         rows.push(vec![
             row.node.clone(),
             brief.verdict.clone(),
             row.host.clone().unwrap_or("-".into()),
-            brief.age_seconds.map_or("never".into(), |seconds| format!("{} ago", age(seconds))),
+            last_good.map_or("never".into(), |seconds| format!("{} ago", age(seconds))),
             brief.next_due.clone().unwrap_or("-".into()),
             if brief.copies.is_empty() { "-".into() } else { copies },
         ]);

@@ -47,6 +47,9 @@ pub(crate) struct Brief {
     pub verdict: String,
     /// The age of the oldest among its tasks' last good backups; `None` if a task has none.
     pub age_seconds: Option<u64>,
+    /// The same among the tasks that have one, or else the age of the newest whole snapshot.
+    #[serde(default)]
+    pub last_good_seconds: Option<u64>,
     /// The state of each copy of the newest snapshot, by its holder.
     pub copies: BTreeMap<String, String>,
     pub next_due: Option<String>,
@@ -57,7 +60,8 @@ pub(crate) struct Brief {
 impl Brief {
     fn new(record: &NodeRecord, verdict: &Verdict, now: Timestamp) -> Brief {
         let good = record.tasks.iter().map(|task| parse_time(&task.record.good.as_ref()?.at));
-        let age = good.min().flatten().map(|oldest| now.duration_since(oldest).as_secs());
+        let newest = || record.copies.as_ref()?.newest.as_ref()?.finished_at();
+        let age = |at| now.duration_since(at).as_secs().try_into().unwrap_or(0);
 
         let stored = record.copies.iter().filter(|copies| copies.newest.is_some());
         let cells = stored.flat_map(|copies| copies.cells()).filter(|it| it.state != "elsewhere");
@@ -69,7 +73,8 @@ impl Brief {
 
         Brief {
             verdict: verdict.health.name().to_owned(),
-            age_seconds: age.map(|seconds| seconds.try_into().unwrap_or(0)),
+            age_seconds: good.clone().min().flatten().map(age),
+            last_good_seconds: good.flatten().min().or_else(newest).map(age),
             copies: cells.map(|cell| (cell.holder, cell.state)).collect(),
             next_due: record.report.next_due.values().min().cloned(),
             reasons: reasons.filter(|reason| seen.insert(reason.clone())).collect(),

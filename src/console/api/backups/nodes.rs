@@ -4,10 +4,13 @@ use super::params;
 use super::viewer::{PublicNode, are_shared_strategies_public};
 use crate::backup_api::backups::{Health, NodeList, NodeReport};
 use crate::console::call::Call;
+use crate::console::error::ApiError;
 use crate::console::name::Name;
 use crate::console::reply::{self, Reply};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+
+const SOURCE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,6 +113,8 @@ fn withdraw_ok(node: &mut NodeReport) {
 struct RunRequest {
     node: Name,
     strategy: Name,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -119,22 +124,33 @@ struct RunReply {
 
 /// Requests a run, with a body such as `{"node": "web1", "strategy": "auto"}`. `strategy` is the
 /// name of one of the node's strategies, or else `full`, `increment` or `auto` for all of its
-/// tasks. `all tasks` runs them all, whatever their names.
+/// tasks. `all tasks` runs them all, whatever their names. The optional `source` selects one task
+/// of that name, by its `command` or by its `paths` joined with spaces. It has at most 64 KiB.
 ///
 /// The reply repeats the body as `requested` once the request is committed. It does not mean that
 /// the backup succeeded: `GET /api/v1/backups` has the result.
 ///
 /// | Status | Cause |
 /// |---|---|
-/// | 400, 404 | There is no such strategy, or no such node. |
+/// | 400, 404 | There is no such task, or no such node. |
 /// | 409 | A run of the node is in progress or requested. |
 /// | 503 | The node's host is unavailable, or there is no quorum. |
 pub fn run(call: &Call) -> Reply {
     let request: RunRequest = call.body()?;
     let node = params::name("node", &request.node)?;
     let strategy = params::name("strategy", &request.strategy)?;
+    let tasks = match &request.source {
+        None => strategy.to_owned(),
+        Some(source) if source.trim().is_empty() || source.len() > SOURCE_BYTES_MAX => {
+            return Err(ApiError::Invalid(format!(
+                "source must have 1 to {SOURCE_BYTES_MAX} bytes"
+            )));
+        }
+        Some(source) => format!("{strategy} {source}"),
+    };
+
     call.logged(format_args!("start backup {} of {}", request.strategy, request.node), || {
-        Ok(call.host().backups.start(node, strategy)?)
+        Ok(call.host().backups.start(node, &tasks)?)
     })?;
     reply::json(&RunReply { requested: request })
 }

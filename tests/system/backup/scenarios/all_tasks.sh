@@ -16,6 +16,23 @@ equal "$(count web)" 6
 backup run web full
 equal "$(count web)" 8
 
+# A name with a source runs one task, even if others have that name.
+mkdir srv/sub
+node same "auto path=$work/srv
+auto path=$work/srv/sub
+auto command='seq 5'"
+backup run same "auto $work/srv"
+equal "$(count same)" 1
+backup run same 'auto seq 5'
+equal "$(count same)" 2
+fails_with 'no strategy' backup run same 'auto seq'
+
+# A task without a backup does not hide those of the others, except in the age for monitoring.
+never prints never backup status same
+equal "$(backup status same --json | jq '.[0].age_seconds' || :)" null
+node new "auto path=$work/srv"
+prints never backup status new
+
 # Each task keeps its kind, unless the request names one.
 node whole "full path=$work/srv"
 node light "auto path=$work/srv"

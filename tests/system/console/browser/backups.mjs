@@ -101,6 +101,32 @@ await run({
     assert.equal(await readFile(`${site} again/index`, 'utf8'), 'page\n');
   },
 
+  async 'tasks of one name are told apart, and a failed stream hides no good backup'() {
+    const [one, two] = (await sh(`mkdir one two; touch one/file two/file; n=$a/backup/node/twins
+      mkdir $n; printf 'auto path=%s\\n' $PWD/{one,two} > $n/strategy; echo auto > $n/run
+      echo $PWD/{one,two}`)).split(' ');
+    const page = await login(hosts[0], 'admin', '/backups?node=twins');
+    await button(page, `Run auto ${two}`).click();
+    assert.equal(await page.getByRole('dialog').getByRole('listitem').innerText(), `auto ${two}`);
+    await button(page, 'Start backup').click();
+    const report = await eventually('the run ends', () =>
+      sh('r=$(cat $a/backup/node/twins/run); [[ $r = "asked = auto /"*ok ]]; echo "$r"'));
+    assert.deepEqual(report.match(/^\[.*/gm), [`[auto ${two}]`]);
+
+    await link(page, 'Changes').click();
+    const options = page.getByRole('option');
+    await options.nth(1).waitFor({ state: 'attached' });
+    const tasks = (await options.allTextContents()).map((text) => text.split(' auto ')[1]);
+    assert.deepEqual(tasks.toSorted(), [one, two]);
+
+    await sh('! keepfs backup store twins --at $a -- sh -c "echo part; exit 3"');
+    await page.goto('/backups');
+    const row = tableOf(page, 'Nodes').getByRole('row').filter({ hasText: 'twins' });
+    await shows(row, /^failed$/);
+    assert.match(await row.innerText(), /ago|just now/);
+    assert.match(await sh('! keepfs backup status twins --at $a'), /twins +failed +a +\S+ ago/);
+  },
+
   async 'a viewer sees states, but no files and no buttons'() {
     const page = await login(hosts[0], 'viewer', changesUrl);
     await shows(page, 'Only administrators can read this snapshot');

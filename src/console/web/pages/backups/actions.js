@@ -8,28 +8,30 @@ import { navigate, refresh } from '../../router.js';
 import { icon } from '../../widgets.js';
 import { changeButton } from '../tree/buttons.js';
 import { treeUrl } from '../tree/paths.js';
-import { sourceLabel } from './labels.js';
+import { sourceLabel, sourceText } from './labels.js';
 
 // The daemon reads every directory of an archive before it answers.
 const CHECK_TIMEOUT_MS = 600_000;
 // The parameters of the downloads that are being checked, as JSON.
 const preparing = new Set();
 
-// Returns a button that runs a strategy, or by default what `keepfs backup run NODE` does.
+// Returns a button that runs the task whose source is `only`, or else all tasks of the node.
 export function runButton(node, only) {
   const all = node.tasks.filter((task) => task.runnable).map((task) => task.source);
   if (!isAdmin() || all.length === 0) return null;
+
   const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
-  const strategy = only ?? (hasOneStrategy ? all[0].strategy : 'all tasks');
-  const named = all.filter((source) => source.strategy === strategy);
-  const onclick = () => confirmRun(node, strategy, named.length > 0 ? named : all);
+  const tasks = only
+    ? { strategy: only.strategy, source: sourceText(only) }
+    : { strategy: hasOneStrategy ? all[0].strategy : 'all tasks' };
+  const onclick = () => confirmRun(node, tasks, only ? [only] : all);
   const disabled = Boolean(node.running?.started) || !hostStatus().quorum;
   const text = only ? 'Run' : 'Back up';
-  const label = `${text} ${only ?? node.name}`;
+  const label = only ? `${text} ${tasks.strategy} ${tasks.source}` : `${text} ${node.name}`;
   return h('button.small', { onclick, disabled, 'aria-label': label }, icon('play'), text);
 }
 
-async function confirmRun(node, strategy, sources) {
+async function confirmRun(node, tasks, sources) {
   const isRequested = await confirmAction({
     title: `Back up ${node.name} now?`,
     body: [
@@ -37,7 +39,7 @@ async function confirmRun(node, strategy, sources) {
       h('ul.backup-list', sources.map((source) => h('li', sourceLabel(source)))),
     ],
     confirmLabel: 'Start backup',
-    action: () => post('backups/run', { node: node.name, strategy }),
+    action: () => post('backups/run', { node: node.name, ...tasks }),
   });
   if (isRequested) toast(`A backup of ${node.name} is requested.`, 'info');
 }

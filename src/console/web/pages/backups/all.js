@@ -101,8 +101,9 @@ function state(node) {
       hint, more.length > 0 && `, and ${more.length} more`));
 }
 
-// Returns the oldest among the tasks' last good backups, as `keepfs backup status` does.
+// Returns the oldest among the tasks' last good backups, as `keepfs backup status` does. The node's
+// state tells of a task that has none.
 function lastGood({ tasks, newest }) {
-  const times = tasks.map((task) => task.last_good);
-  return times.includes(null) ? null : times.toSorted()[0] ?? newest?.finished;
+  const times = tasks.map((task) => task.last_good).filter(Boolean);
+  return times.toSorted()[0] ?? newest?.finished;
 }

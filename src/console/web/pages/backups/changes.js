@@ -6,7 +6,7 @@ import { href, navigate } from '../../router.js';
 import { card, emptyState, notice, table } from '../../widgets.js';
 import { downloadButton } from './actions.js';
 import { fileSize, pathTrail } from './files.js';
-import { link, shellWord } from './labels.js';
+import { link, shellWord, sourceText } from './labels.js';
 import { snapshotTitle } from './node.js';
 
 const TONES = { added: 'ok', removed: 'bad', modified: 'info', type: 'warn' };
@@ -30,11 +30,17 @@ export function changesCard({ changes, unreadable, truncated }, candidates, para
   ];
 }
 
+// Several tasks can have one name.
+function title(snapshot) {
+  const { source, restic_host: host } = snapshot;
+  const task = source ? [source.strategy, sourceText(source), host && `on ${host}`] : [];
+  return [snapshotTitle(snapshot), ...task].filter(Boolean).join(' ');
+}
+
 function controls(candidates, params) {
   const set = (change) => navigate(href('/backups', { ...params, ...change }), { replace: true });
   const isListed = candidates.some(({ name }) => name === params.old);
-  const option = (other) => h('option', { key: other.name, value: other.name },
-    snapshotTitle(other), ' ', other.source?.strategy);
+  const option = (other) => h('option', { key: other.name, value: other.name }, title(other));
   const choose = ({ target }) => set({ old: target.value });
   const toggle = ({ target }) => set({ metadata: target.checked || null });
   return [

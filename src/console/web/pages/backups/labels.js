@@ -49,8 +49,10 @@ export function shellWord(word) {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }
 
-export function sourceLabel({ strategy, paths, command }) {
-  return h('span.backup-name', strategy, ' ', h('code.muted', command ?? paths.join(' ')));
+export const sourceText = ({ paths, command }) => command ?? paths.join(' ');
+
+export function sourceLabel(source) {
+  return h('span.backup-name', source.strategy, ' ', h('code.muted', sourceText(source)));
 }
 
 export function trail(...parts) {

@@ -68,7 +68,7 @@ function tasksCard(node) {
     task.failed && badge('last run failed', 'bad'));
   // A viewer also gets no settings from a private strategy.
   const unset = (text) => muted(isAdmin() ? text : '–');
-  const run = (task) => task.runnable && runButton(node, task.source.strategy);
+  const run = (task) => task.runnable && runButton(node, task.source);
   const columns = [
     { title: 'Task', cell: (task) => sourceLabel(task.source) },
     { title: 'Period', class: 'wide-only', cell: (task) => task.period ?? unset('on request') },
