@@ -1,14 +1,12 @@
 //! A server's TLS certificate, which is read again when its file changes.
 
 use crate::error::Error;
-use crate::util::input;
 use crate::util::panics::contained;
 use crate::util::tls_provider::tls_provider;
-use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use crate::util::{input, pem};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::{InconsistentKeys, ServerConfig};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -83,15 +81,27 @@ fn configure(
 }
 
 fn parse(pem: &[u8], clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, String> {
-    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-    let chain = chain.map_err(|error| format!("cannot parse the certificates: {error}"))?;
-    let key = PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|error| format!("cannot parse the private key: {error}"))?;
+    let chain = pem::certificates(pem)?;
+    let key = pem::private_key(pem)?;
+
     let provider = Arc::new(tls_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .and_then(|builder| {
             builder.with_client_cert_verifier(clients).with_single_cert(chain, key)
         });
-    config.map(Arc::new).map_err(|error| error.to_string())
+    config.map(Arc::new).map_err(|error| explain(&error))
+}
+
+fn explain(error: &rustls::Error) -> String {
+    let text = error.to_string();
+
+    if *error == rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) {
+        "the private key does not belong to the first certificate, which must be the server's"
+            .into()
+    } else if text.contains("UnsupportedCertVersion") {
+        "the certificate needs X.509 version 3: issue it again with a subjectAltName".into()
+    } else {
+        text
+    }
 }

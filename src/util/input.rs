@@ -63,6 +63,11 @@ pub(crate) fn pasted(text: &str) -> &str {
     without_bom(text).trim()
 }
 
+/// Returns the trimmed lines of a text, which may end in LF, CRLF or CR.
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r')).map(pasted)
+}
+
 /// Returns whether this is a blank, a quote or an invisible mark, as can surround copied text.
 pub(crate) fn is_wrapping(character: char) -> bool {
     character.is_whitespace() || "\u{feff}\u{200b}\"'‘’“”".contains(character)

@@ -17,6 +17,7 @@ pub(crate) mod memory;
 pub(crate) mod moment;
 pub(crate) mod oneshot;
 pub mod panics;
+pub(crate) mod pem;
 pub mod prometheus;
 pub mod random;
 pub(crate) mod rules;

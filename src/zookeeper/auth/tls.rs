@@ -3,11 +3,9 @@
 use crate::error::Error;
 use crate::http::Certificate;
 use crate::limits::SETTINGS_BYTES_MAX;
-use crate::util::input;
 use crate::util::tls_provider::tls_provider;
+use crate::util::{input, pem};
 use crate::zookeeper::settings::TlsSettings;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -42,14 +40,25 @@ impl Tls {
 }
 
 fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn std::error::Error>> {
-    let pem = input::read_text(path, SETTINGS_BYTES_MAX)?;
+    let file = input::read(input::open_regular(path)?, SETTINGS_BYTES_MAX)?;
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        roots.add(certificate?)?;
+    for certificate in pem::certificates(&file)? {
+        roots.add(certificate)?;
     }
-    if roots.is_empty() {
-        return Err("the file has no PEM certificate".into());
+
+    // One unusable CA in a bundle must not stop the clients of the others.
+    let check = |(authority, number): (_, usize)| {
+        let problem = pem::check_authority(authority).err()?;
+        Some(format!("no client of CA number {number} can connect, because {problem}"))
+    };
+    let problems = Vec::from_iter(roots.roots.iter().zip(1..).filter_map(check));
+    if problems.len() == roots.len() {
+        return Err(problems[0].as_str().into());
     }
+    for problem in problems {
+        log::warn!("zookeeper_client_ca {}: {problem}", path.display());
+    }
+
     let provider = Arc::new(tls_provider());
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }

@@ -6,7 +6,7 @@ use crate::support::zookeeper::{
     Acl, Client, EventKind, LISTENER_SETTINGS, Mode, Request, WAIT_TIMEOUT, four_letter_word,
     server_mode, start_cluster, start_cluster_as,
 };
-use crate::support::{KEEPFS, can_mount, eventually, free_address};
+use crate::support::{KEEPFS, can_mount, eventually, free_address, has_programs};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn invalid_settings_are_reported_without_secrets() {
         ("tls = '2281'", "HOST:PORT"),
         ("tls = '127.0.0.1:2'", "needs a port of its own"),
         ("tls = '127.0.0.1:3'", "needs zookeeper_certificate"),
-        ("tls = '127.0.0.1:3'\nzookeeper_certificate = 'junk'", "cannot parse the private key"),
+        ("tls = '127.0.0.1:3'\nzookeeper_certificate = 'junk'", "has no PEM certificate"),
         ("port_unification = true", "needs zookeeper_certificate"),
         ("kerberos_remove_host = true", "needs zookeeper_keytab"),
         ("keytab = 'pipe'", "not a regular file"),
@@ -52,6 +52,47 @@ fn invalid_settings_are_reported_without_secrets() {
         let shell::ScriptResult { code, err, .. } = check(lines);
         assert_eq!((code, err.lines().count()), (Some(2), 1), "{lines}: {err}");
         assert!(err.contains(expected) && !err.contains("hunter2"), "{lines}: {err}");
+    }
+}
+
+#[test]
+fn pem_files_are_read_as_editors_leave_them_or_their_fault_is_named() {
+    if !has_programs(&["openssl"]) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let enter = format!("unset ${{!KEEPFS_@}}; cd {}", dir.path().display());
+    shell::sh(&format!(
+        "{enter}; {KEEPFS} key > key; printf '\\357\\273\\277' > mark
+        new() {{ openssl req -x509 -nodes -subj /CN=$1 -keyout $1.key -out $1.crt -newkey ${{@:2}}; }}
+        curve='ec -pkeyopt ec_paramgen_curve'
+        new a $curve:P-256; new b rsa:2048; new p521 $curve:P-521; new short rsa:1024"
+    ));
+    let settings = "name='a'\ndata='data'\nkey='key'\nlisten='127.0.0.1:1'\n\
+                    bootstrap=['a=127.0.0.1:1']\nzookeeper_tls='127.0.0.1:2'\n\
+                    zookeeper_certificate='server'\nzookeeper_client_ca='ca'";
+    fs::write(dir.path().join("settings"), settings).unwrap();
+
+    let good = "cat a.crt a.key";
+    for (server, ca, code, expected) in [
+        ("cat mark a.crt b.crt mark a.key", "cat p521.crt mark b.crt", 0, "CA number 1"),
+        ("head -c -1 a.crt; cat a.key", r"printf '\351\n'; sed 's/.*/  &\r/' a.crt", 0, ""),
+        ("cat p521.crt p521.key", good, 2, "the private key uses the curve P-521"),
+        ("cat p521.crt; openssl ec -in p521.key", good, 2, "uses the curve P-521"),
+        ("cat short.crt short.key", good, 2, "RSA of 2048"),
+        ("cat b.crt a.crt a.key", good, 2, "does not belong to the first certificate"),
+        ("cat a.crt", good, 2, "no PEM private key"),
+        ("cat a.crt; head -n 2 a.key", good, 2, "no END line"),
+        ("cat a.crt; openssl ec -in a.key -aes128 -passout pass:abcd", good, 2, "is encrypted"),
+        ("cat a.crt a.key | iconv -t UTF-16", good, 2, "is UTF-16"),
+        (good, "cat p521.crt", 2, "because its key uses the curve P-521"),
+        (good, "cat short.crt", 2, "RSA of 2048"),
+    ] {
+        shell::sh(&format!("{enter}; ({server}) > server; ({ca}) > ca"));
+        let check = format!("{enter}; {KEEPFS} serve --check --config settings");
+        let ran = shell::try_sh(&check, WAIT_TIMEOUT);
+
+        assert!(ran.code == Some(code) && ran.err.contains(expected), "{server}, {ca}: {ran:?}");
     }
 }
 

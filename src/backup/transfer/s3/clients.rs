@@ -4,6 +4,7 @@ use super::location::Location;
 use super::settings::Settings;
 use super::transport::Transport;
 use crate::util::panics::contained;
+use crate::util::pem;
 use jiff::{Span, SpanRelativeTo};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::HttpClient;
@@ -125,9 +126,10 @@ fn http(
     }
     let proxy_ca = settings.client(ClientConfigKey::ProxyCaCertificate).map(str::as_bytes);
     let mut roots = Vec::new();
-    for pem in [settings.ca_bundle.as_deref(), proxy_ca].into_iter().flatten() {
-        let certificates = Certificate::from_pem_bundle(pem).ok().filter(|found| !found.is_empty());
-        roots.extend(certificates.ok_or("the CA bundle contains no certificate in PEM format")?);
+    for file in [settings.ca_bundle.as_deref(), proxy_ca].into_iter().flatten() {
+        for found in pem::certificates(file).map_err(|why| format!("the CA bundle: {why}"))? {
+            roots.push(Certificate::from_der(&found).map_err(|error| causes(&error))?);
+        }
     }
     // A host without any CA certificates can still use such a bucket.
     let needs_no_tls = location.is_plain_http()

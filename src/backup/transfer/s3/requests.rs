@@ -225,6 +225,8 @@ impl S3Bucket {
     pub(super) fn failed(&self, attempt: &'static str, message: &str) -> Error {
         let hint = if message.contains("UnknownIssuer") {
             "; name a private CA with AWS_CA_BUNDLE in bucket_credentials"
+        } else if message.contains("UnsupportedSignatureAlgorithm") {
+            "; keepfs lacks the curve P-521, and ECDSA with SHA-512: issue the certificates again"
         } else if message.contains("status code: 30") {
             "; redirects are not followed: set `bucket` to the bucket's own endpoint"
         } else {

@@ -1,7 +1,6 @@
 //! Loads the key and trust stores as the server will, so that the import reports what would fail.
 
-use crate::limits::SETTINGS_BYTES_MAX;
-use crate::util::{escape, input};
+use crate::util::escape;
 use crate::zookeeper::auth::tls::Tls;
 use crate::zookeeper::import::Progress;
 use crate::zookeeper::settings::TlsSettings;
@@ -14,32 +13,21 @@ pub(super) fn check(settings: &TlsSettings, progress: &dyn Progress) {
     let key_store_problem = Tls::load(&key_store_alone).err().map(|error| error.to_string());
     let problem = Tls::load(settings).err().map(|error| error.to_string());
 
-    let warn = |problem: &str, advice: &str| {
-        let text = format!("keepfs will not start until this is fixed: {problem}{advice}");
+    let warn = |problem: &str| {
+        let text = format!("keepfs will not start until this is fixed: {problem}");
         progress.warn(&escape::message(text));
     };
     if let Some(problem) = &key_store_problem {
-        warn(problem, key_store_advice(settings, problem));
+        warn(problem);
     }
     if let Some(problem) = problem.filter(|it| Some(it) != key_store_problem.as_ref()) {
-        warn(&problem, "");
+        warn(&problem);
     }
 
     if settings.client_ca.is_some() {
         progress.warn(
             "keepfs refuses a client's certificate that has X.509 version 1 or is a CA's, unlike \
-             ZooKeeper; try each kind of client in a rehearsal",
+             ZooKeeper, and keys on the curve P-521; try each kind of client in a rehearsal",
         );
-    }
-}
-
-fn key_store_advice(settings: &TlsSettings, problem: &str) -> &'static str {
-    let pem = input::read_text(&settings.certificate, SETTINGS_BYTES_MAX).unwrap_or_default();
-    if pem.contains("BEGIN ENCRYPTED PRIVATE KEY") || pem.contains("Proc-Type: 4,ENCRYPTED") {
-        "; the key is encrypted, so replace it with the output of `openssl pkey -in FILE`"
-    } else if problem.contains("UnsupportedCertVersion") {
-        "; the certificate needs X.509 version 3, so issue it again with a subjectAltName"
-    } else {
-        ""
     }
 }
