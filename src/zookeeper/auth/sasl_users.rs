@@ -27,7 +27,7 @@ impl SaslUsers {
     /// Parses the file's text. An error does not quote the line, which may hold a password.
     pub fn parse(text: &str) -> Result<SaslUsers, String> {
         let mut users = BTreeMap::new();
-        for (line, number) in text.lines().map(str::trim).zip(1..) {
+        for (line, number) in input::lines(text).zip(1..) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -35,7 +35,16 @@ impl SaslUsers {
                 .split_once('=')
                 .filter(|(user, password)| !user.is_empty() && !password.is_empty())
                 .ok_or_else(|| format!("line {number} is not USER=PASSWORD"))?;
-            if users.insert(user.trim().to_owned(), password.trim().to_owned()).is_some() {
+
+            let (user, password) = (user.trim(), password.trim());
+            let is_jaas = user.starts_with("user_") && password.ends_with(';');
+            if is_jaas || is_quoted(user) || is_quoted(password) || is_quoted(line) {
+                return Err(format!(
+                    "line {number} has quotes or the form of a JAAS file: write \
+                     user_NAME=\"PASSWORD\"; as NAME=PASSWORD"
+                ));
+            }
+            if users.insert(user.to_owned(), password.to_owned()).is_some() {
                 return Err(format!("line {number} repeats a user"));
             }
         }
@@ -45,4 +54,13 @@ impl SaslUsers {
     pub fn password(&self, user: &str) -> Option<&str> {
         self.0.get(user).map(String::as_str)
     }
+}
+
+/// Returns whether the text starts with a string in quotes. A password may have other quotes.
+fn is_quoted(text: &str) -> bool {
+    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([';', ',', ' ', '\t']);
+
+    [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')].into_iter().any(|(open, close)| {
+        text.strip_prefix(open).is_some_and(|rest| rest.split(close).skip(1).any(is_end))
+    })
 }

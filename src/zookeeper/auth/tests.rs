@@ -78,3 +78,27 @@ fn errors_in_the_users_file_name_the_line_but_not_its_text() {
         assert_eq!(SaslUsers::parse(text).err().as_deref(), Some(error));
     }
 }
+
+#[test]
+fn quotes_and_jaas_lines_are_refused_and_other_passwords_are_kept() {
+    for line in [
+        "  user_bob=\"secret\"",
+        "user_bob = \"secret\"; // the broker",
+        "user_bob=secret;",
+        "DigestLoginModule required user_al=\"secret\" user_bob=\"secret\";",
+        "bob='secret'",
+        "bob=“secret”",
+        "\"bob\"=secret",
+        "\"bob=secret\"",
+    ] {
+        let error = SaslUsers::parse(&format!("a=1\r{line}")).err().expect(line);
+        assert!(error.starts_with("line 2 has quotes") && !error.contains("secret"), "{error}");
+    }
+
+    for (user, password) in
+        [("user_1", "a"), ("b", "a;"), ("b", "\"a"), ("b", "'a'b"), ("b", "a #")]
+    {
+        let users = SaslUsers::parse(&format!("a=1\n\u{feff}{user}={password}")).unwrap();
+        assert_eq!(users.password(user), Some(password));
+    }
+}
