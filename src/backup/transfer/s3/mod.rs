@@ -4,6 +4,7 @@
 //! restic can open, and `node/NAME` contains the id of that node's repository.
 
 mod clients;
+mod credentials_file;
 mod directory;
 mod location;
 mod mount_check;

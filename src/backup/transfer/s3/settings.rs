@@ -2,6 +2,7 @@
 //!
 //! No setting can change the destination, which is determined only by the bucket's URL.
 
+use super::credentials_file::{self, Entry};
 use crate::error::Error;
 use crate::util::{input, secret_file};
 use object_store::ClientConfigKey;
@@ -15,6 +16,20 @@ const FILE_MAX: u64 = 64 << 10;
 const CA_BUNDLE_MAX: u64 = 4 << 20;
 /// Names a PEM file of additional CA certificates, as it does for the AWS CLI.
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
+/// Prefixes of what else the files of restic and of the AWS CLI set. Other unknown names are
+/// refused, because they may be misspelled, or be a way to log in that keepfs lacks.
+const UNRELATED: [&str; 10] = [
+    "AWS_ACCOUNT_ID",
+    "AWS_CREDENTIAL_EXPIRATION",
+    "AWS_DEFAULT_OUTPUT",
+    "AWS_PAGER",
+    "CLI_",
+    "GOGC",
+    "GOMAXPROCS",
+    "OUTPUT",
+    "RESTIC_",
+    "TMPDIR",
+];
 const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 
 /// The S3 settings. They contain secrets, so the type does not implement `Debug`.
@@ -72,7 +87,10 @@ impl Settings {
             | Key::Bucket
             | Key::VirtualHostedStyleRequest
             | Key::S3Express => self.ignored.push(name.to_owned()),
-            _ => self.values.push((key, value.to_owned())),
+            _ => {
+                self.values.retain(|(earlier, _)| *earlier != key);
+                self.values.push((key, value.to_owned()));
+            }
         }
     }
 
@@ -101,54 +119,59 @@ fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
         return Err(invalid("other users can read or write the file: run chmod 600 on it"));
     }
     let bytes = read_limited(path, FILE_MAX)?;
-    let text = input::decode(&bytes).map_err(|why| invalid(&why))?.replace("\r\n", "\n");
-    let lines = text.split(['\n', '\r']).map(str::trim).zip(1..);
-    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-    let parse = |(line, number): (&str, usize)| {
-        // The line itself may be a secret.
-        let unknown = || {
-            invalid(&format!(
-                "line {number} is not a known setting of the form AWS_ACCESS_KEY_ID=..."
-            ))
-        };
-        let (name, value) =
-            line.trim_start_matches("export ").split_once('=').ok_or_else(unknown)?;
-        let name = name.trim().to_ascii_uppercase();
-        let key = (name != CA_BUNDLE).then(|| name.to_ascii_lowercase().parse());
-        let key = key.transpose().map_err(|_| unknown())?;
+    let text = input::decode(&bytes).map_err(|why| invalid(&why))?;
 
-        let value = unquote(value.trim());
-        if let Some(key) = key {
-            check_value(&name, key, value)
-                .map_err(|why| invalid(&format!("line {number}: {why}")))?;
+    let profile = std::env::var("AWS_PROFILE").ok().filter(|name| !name.is_empty());
+    parse_lines(text, profile.as_deref()).map_err(|why| invalid(&why))
+}
+
+/// Returns the settings in the text. As in the environment, an empty value is not set.
+fn parse_lines(text: &str, profile: Option<&str>) -> Result<Vec<Line>, String> {
+    let mut lines = Vec::new();
+    for Entry { number, name, value, needs_shell } in credentials_file::parse(text, profile)? {
+        if UNRELATED.iter().any(|prefix| name.starts_with(prefix)) {
+            continue;
         }
-        Ok(Line { name, key, value: value.to_owned() })
-    };
-    lines.map(parse).collect()
+
+        let is_ca_bundle = [CA_BUNDLE, "CA_BUNDLE"].contains(&name.as_str());
+        let key = (!is_ca_bundle).then(|| name.to_ascii_lowercase().parse());
+        let key = key.transpose().map_err(|_| credentials_file::unknown(number))?;
+        if needs_shell {
+            return Err(format!(
+                "line {number}: keepfs runs no shell: write the value of {name} itself, in single \
+                 quotes"
+            ));
+        }
+        if let Some(key) = key {
+            check_value(&name, key, &value).map_err(|why| format!("line {number}: {why}"))?;
+        }
+
+        lines.retain(|earlier: &Line| earlier.name != name);
+        if !value.is_empty() {
+            lines.push(Line { name, key, value });
+        }
+    }
+    Ok(lines)
 }
 
 /// Refuses the characters that a request cannot carry, or that come from pasting. The error does
 /// not repeat the value.
 fn check_value(name: &str, key: Key, value: &str) -> Result<(), String> {
+    let is_unprintable = |it: &char| !it.is_ascii() || it.is_ascii_control();
     let wrong = match key {
         Key::WebIdentityTokenFile | Key::ContainerAuthorizationTokenFile | Key::Client(_) => None,
         // It is only hashed, and some servers take any text as a password.
         Key::SecretAccessKey => value.chars().find(|it| !it.is_ascii() && input::is_wrapping(*it)),
-        _ => value.chars().find(|it| !it.is_ascii() || it.is_ascii_control()),
+        Key::AccessKeyId | Key::Region | Key::DefaultRegion => {
+            value.chars().find(|it| is_unprintable(it) || "\"';".contains(*it))
+        }
+        _ => value.chars().find(is_unprintable),
     };
 
     wrong.map_or(Ok(()), |character| {
         let code = u32::from(character);
         Err(format!("{name} has the character U+{code:04X}, which it cannot have: type it again"))
     })
-}
-
-/// Removes the quotes around a value, and a comment after it.
-fn unquote(value: &str) -> &str {
-    let quoted =
-        ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.split_once(*quote));
-    let comment = [" #", "\t#"].iter().filter_map(|start| value.find(start)).min();
-    quoted.map_or_else(|| value[..comment.unwrap_or(value.len())].trim_end(), |(inner, _)| inner)
 }
 
 fn read_limited(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
@@ -160,4 +183,50 @@ fn read_limited(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
         return Err(Error::Configuration(format!("{path}: the file is larger than {limit} bytes")));
     }
     Ok(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str, profile: Option<&str>) -> Result<String, String> {
+        let lines = parse_lines(text, profile)?.into_iter();
+        Ok(Vec::from_iter(lines.map(|line| format!("{}={}", line.name, line.value))).join(" "))
+    }
+
+    #[test]
+    fn the_files_of_shells_restic_and_the_aws_cli_are_read() {
+        let two = "[other]\nsso_session = x\n\n[default]\nregion = a\n[b]\nregion = b";
+
+        for (text, profile, expected) in [
+            ("AWS_SECRET_ACCESS_KEY=#$a\\n;b'=", None, "AWS_SECRET_ACCESS_KEY=#$a\\n;b'="),
+            ("AWS_SECRET_ACCESS_KEY='$A #b' # c", None, "AWS_SECRET_ACCESS_KEY=$A #b"),
+            ("AWS_REGION=a\r export\tAWS_REGION=\"b\"\r\n", Some("x"), "AWS_REGION=b"),
+            ("AWS_REGION=a\nAWS_REGION=\nAWS_TIMEOUT=''\nAWS_CA_BUNDLE= # later", None, ""),
+            ("#!/bin/sh\nexport RESTIC_PASSWORD=$(cat é)\nAWS_REGION=a", None, "AWS_REGION=a"),
+            ("; mine\n [b] \nca_bundle = /ca\noutput = json", None, "CA_BUNDLE=/ca"),
+            ("AWS_TIMEOUT=1s\n[profile b]\nregion = b", Some("b"), "AWS_TIMEOUT=1s REGION=b"),
+            (two, None, "REGION=a"),
+            (two, Some("b"), "REGION=b"),
+        ] {
+            assert_eq!(parse(text, profile).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_would_need_a_guess_is_refused_without_its_text() {
+        for (text, profile, expected) in [
+            ("[a]\n[b]", None, "several profiles"),
+            ("[default]", Some("b"), "lacks the profile"),
+            ("\n[default]\n\ncredential_process = hunter2", None, "line 4 is not a known"),
+            ("AWS_SECRET_KEY=hunter2", None, "line 1 is not a known"),
+            ("[hunter2", None, "line 1 is not a known"),
+            ("AWS_SECRET_ACCESS_KEY=\"$(cat hunter2)\"", None, "line 1: keepfs runs no shell"),
+            ("AWS_SECRET_ACCESS_KEY=$B2_KEY", None, "line 1: keepfs runs no shell"),
+            ("AWS_ACCESS_KEY_ID=hunter2; export AWS_ACCESS_KEY_ID", None, "U+003B"),
+        ] {
+            let error = parse(text, profile).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+        }
+    }
 }

@@ -87,6 +87,19 @@ fn changed_credentials_are_used_unless_they_are_invalid() {
 }
 
 #[test]
+fn a_profile_of_the_aws_cli_with_an_empty_region_signs_for_the_default_region() {
+    let server = Server::start(None);
+    let (bucket, file) = client(&server, "b", "");
+    let profile = "[default]\naws_access_key_id = cli\naws_secret_access_key = secret\nregion =\n";
+    fs::write(&file, profile).unwrap();
+
+    bucket.put("name", vec![1]).unwrap();
+
+    let request = server.state().requests.pop().unwrap();
+    assert!(request.contains("=cli/") && request.contains("/us-east-1/s3/"), "{request}");
+}
+
+#[test]
 fn a_check_and_a_start_name_a_pasted_character() {
     let server = Server::start(None);
     let dir = tempfile::tempdir().unwrap();
@@ -185,8 +198,11 @@ fn a_private_ca_is_trusted_once_it_is_named() {
     let base64 = base64::engine::general_purpose::STANDARD;
     let pem = base64.encode(ca.self_signed(&ca_key).unwrap().der());
     let bundle = NamedTempFile::new().unwrap();
-    fs::write(&bundle, format!("-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----\n"))
-        .unwrap();
+    fs::write(
+        &bundle,
+        format!("\u{feff}-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----"),
+    )
+    .unwrap();
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let certificate = params.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap();
     let key = PrivateKeyDer::try_from(key.serialized_der().to_vec()).unwrap();
