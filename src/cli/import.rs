@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::node::KEY_FILE;
 use crate::util::terminal::print_error;
 use crate::zookeeper::follow::seed::{Fetched, fetch};
-use crate::zookeeper::import::config::{IpStack, Overrides, ZooConfig};
+use crate::zookeeper::import::config::{IpStack, Overrides, ZooConfig, split_jvm_options};
 use crate::zookeeper::import::convert::{self, Inventory};
 use crate::zookeeper::import::files::Directories;
 use crate::zookeeper::import::recovery::{self, Leniency, Recovered};
@@ -53,6 +53,9 @@ pub struct Args {
     /// Read this directory in place of `dataLogDir`.
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
+    /// All options of ZooKeeper's JVM, in place of those in the scripts beside ZOO_CFG.
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    jvm_options: Option<String>,
     /// Make a trial while ZooKeeper runs. The directory is marked as a rehearsal, and the settings
     /// use other ports, on loopback.
     #[arg(long)]
@@ -73,8 +76,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         snapshots: args.snapshots.clone(),
         logs: args.logs.clone(),
         may_be_absent: args.follow,
-        // Any user can start a process with any arguments, so they must grant nothing.
-        jvm_arguments: Vec::new(),
+        // Any user can start a process with any arguments, so a running JVM's are not read.
+        jvm_arguments: args.jvm_options.as_deref().map(split_jvm_options).transpose()?,
     };
     let mut settings = ZooConfig::read(&args.zoo_cfg, &overrides, &progress)?;
     check_outside(&data, &settings.directories)?;

@@ -35,14 +35,14 @@ pub(super) fn find(members: &[EnsembleMember], jvms: &[Jvm]) -> Result<Vec<Local
 
         if let Some(path) = imported.iter().find(|path| is_same_server(path, &own)) {
             without_jvm.retain(|other| other != path);
-            found.push(LocalServer { config: read(path, &jvm.arguments)?, has_jvm: true });
+            found.push(LocalServer { config: read(path, Some(&jvm.arguments))?, has_jvm: true });
         } else if is_of_member(&own, members) {
-            found.push(LocalServer { config: read(&own, &jvm.arguments)?, has_jvm: true });
+            found.push(LocalServer { config: read(&own, Some(&jvm.arguments))?, has_jvm: true });
         }
     }
 
     for path in without_jvm {
-        found.push(LocalServer { config: read(path, &[])?, has_jvm: false });
+        found.push(LocalServer { config: read_without_jvm(path)?, has_jvm: false });
     }
     Ok(found)
 }
@@ -64,7 +64,7 @@ fn is_same_server(one: &Path, other: &Path) -> bool {
 
 /// A server of another ensemble on this host can have a member's id, but not its port as well.
 fn is_of_member(zoo_cfg: &Path, members: &[EnsembleMember]) -> bool {
-    let Ok(config) = read(zoo_cfg, &[]) else { return false };
+    let Ok(config) = read_without_jvm(zoo_cfg) else { return false };
 
     members.iter().any(|member| {
         let port = member.quorum.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
@@ -72,10 +72,15 @@ fn is_of_member(zoo_cfg: &Path, members: &[EnsembleMember]) -> bool {
     })
 }
 
-fn read(zoo_cfg: &Path, jvm_arguments: &[String]) -> Result<ZooConfig, Refusal> {
+/// Leaves out scripts that are refused: the import got their options with `--jvm-options`.
+fn read_without_jvm(zoo_cfg: &Path) -> Result<ZooConfig, Refusal> {
+    read(zoo_cfg, None).or_else(|_| read(zoo_cfg, Some(&[])))
+}
+
+fn read(zoo_cfg: &Path, jvm_arguments: Option<&[String]>) -> Result<ZooConfig, Refusal> {
     let overrides = Overrides {
         may_be_absent: true,
-        jvm_arguments: jvm_arguments.to_vec(),
+        jvm_arguments: jvm_arguments.map(<[_]>::to_vec),
         ..Overrides::default()
     };
     ZooConfig::read(zoo_cfg, &overrides, &Quiet).map_err(|it| Refusal::Different(it.to_string()))

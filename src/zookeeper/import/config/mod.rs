@@ -8,10 +8,12 @@ mod listener;
 mod logins;
 mod properties;
 mod render;
+mod scripts;
 mod servers;
 mod unsupported;
 
 pub(crate) use families::IpStack;
+pub(crate) use jvm_options::split as split_jvm_options;
 
 use super::Progress;
 use super::convert::Inventory;
@@ -39,8 +41,8 @@ pub(crate) struct Overrides {
     pub logs: Option<PathBuf>,
     /// Whether the directories may be on another host, because only `myid` is read.
     pub may_be_absent: bool,
-    /// The command line of the running server, which replaces the scripts.
-    pub jvm_arguments: Vec<String>,
+    /// The command line of the server, which replaces the scripts.
+    pub jvm_arguments: Option<Vec<String>>,
 }
 
 /// The settings of one ZooKeeper server.
@@ -81,7 +83,7 @@ impl ZooConfig {
                 &named
             })?;
         }
-        jvm_options::add_to(&mut properties, path, &overrides.jvm_arguments, progress);
+        jvm_options::add_to(&mut properties, path, overrides.jvm_arguments.as_deref(), progress)?;
 
         let lines = properties.all();
         let directories = take_directories(path, &mut properties, overrides)?;
@@ -223,7 +225,8 @@ impl ZooConfig {
         if self.has_sasl_provider || schemes.any(|scheme| *scheme == Scheme::Sasl) {
             progress.warn(
                 "SASL is in use: copy the users of the JAAS file to a file that \
-                 zookeeper_sasl_users names, or set zookeeper_keytab to its keyTab",
+                 zookeeper_sasl_users names, as NAME=PASSWORD without `user_` and quotes, or set \
+                 zookeeper_keytab to its keyTab",
             );
         }
     }

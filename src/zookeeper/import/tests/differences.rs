@@ -63,12 +63,12 @@ fn a_wildcard_covers_the_ip_versions_that_java_used() {
 fn jvm_options_beside_the_file_are_read_or_named() {
     let java_env = b"# It's no option: -Dzookeeper.skipACL=yes\n\
         export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS -Xmx1g -Djute.maxbuffer=5000000 \\\n\
-        -Dzookeeper.4lw.commands.whitelist=dump -Dzookeeper.clientPort=9 -Dzookeeper.a=$hunter2\"\n\
-        CLIENT_JVMFLAGS=-Djute.maxbuffer=7000\nOTHER='-Dzookeeper.skipACL=yes'\n";
+        -Dzookeeper.4lw.commands.whitelist=dump -Dzookeeper.clientPort=9 -Xms$HEAP\"\n\
+        CLIENT_JVMFLAGS=-Djute.maxbuffer=7000\nOTHER='-Dzookeeper.skipACL=hunter2'\n";
     let source = Source::with(&[
         ("../java.env", java_env),
         ("../environment", b"JAVA_OPTS=-Dzookeeper.extendedTypesEnabled=true"),
-        ("../zookeeper-env.sh", b"JVMFLAGS=\"unclosed"),
+        ("../zookeeper-env.sh", b"# caf\xe9\n[ -f more ] && . more"),
     ]);
     let text = "clientPort=2181\njute.maxbuffer=6000\n4lw.commands.whitelist=stat";
     let settings = translate(&source, text).unwrap();
@@ -77,10 +77,67 @@ fn jvm_options_beside_the_file_are_read_or_named() {
     assert_contains(&settings, "zookeeper_words = [\"srvr\", \"stat\"]");
     assert_contains(&settings, "zookeeper_ttl_nodes = true");
     assert!(!settings.contains("skip_acl"));
-    source.assert_warned("java.env: a is ignored: only a shell");
-    source.assert_warned("java.env: skipACL is ignored: only a shell");
-    source.assert_warned("zookeeper-env.sh are ignored");
+    source.assert_warned("java.env:5: skipACL is ignored");
+    source.assert_warned("zookeeper-env.sh:2: that script is not read");
     assert!(!source.warnings.borrow().contains("hunter2"));
+}
+
+/// Translates a script in which `ON` and `OFF` stand for the two values of `skipACL`.
+fn skips_acls(script: &str) -> Result<bool, String> {
+    let script =
+        script.replace("ON", "-Dzookeeper.skipACL=yes").replace("OFF", "-Dzookeeper.skipACL=no");
+    let source = Source::with(&[("../java.env", script.as_bytes())]);
+
+    translate(&source, "clientPort=2181").map(|it| it.contains("zookeeper_skip_acl = true"))
+}
+
+#[test]
+fn plain_assignments_give_the_options_that_a_shell_gives() {
+    for (script, expected) in [
+        ("SERVER_JVMFLAGS=\"-Xmx1g ON\"; export SERVER_JVMFLAGS", true),
+        ("  JVMFLAGS=ON # it's JVMFLAGS \\\nexport JAVA JVMFLAGS", true),
+        ("export JVMFLAGS='ON'\nexport JVMFLAGS=\"-Xmx2g\"", false),
+        ("JVMFLAGS=ON\nJVMFLAGS=", false),
+        ("JVMFLAGS=ON\nJVMFLAGS=\"${JVMFLAGS}\n-Dzookeeper.log.dir=$LOGS\"", true),
+        ("JVMFLAGS=ON\nJVMFLAGS=\"OFF $JVMFLAGS\"", true),
+        ("JVMFLAGS=ON\nJVMFLAGS+=\" -Xmx1g\"", true),
+        ("JVMFLAGS=\"ON -Dzookeeper.skipACL\"", false),
+        ("JVMFLAGS=OFF\nSERVER_JVMFLAGS=ON", false),
+        ("if [ -d /a ]; then A=1; fi\nf() {\n:\n}\nJVMFLAGS=ON\nCLIENT_JVMFLAGS=$JVMFLAGS", true),
+        ("echo waiting for it\nJVMFLAGS=ON", true),
+    ] {
+        assert_eq!(skips_acls(script), Ok(expected), "{script}");
+    }
+}
+
+#[test]
+fn other_lines_that_name_a_variable_are_refused() {
+    for (script, expected) in [
+        ("JVMFLAGS=ON\nunset JVMFLAGS", "line 2 is not a plain"),
+        ("JVMFLAGS=ON;JVMFLAGS=-Xmx1g", "line 1 is not a plain"),
+        ("A=1; JVMFLAGS=ON", "line 1 is not a plain"),
+        ("JVMFLAGS=ON true", "line 1 is not a plain"),
+        ("false &&\nJVMFLAGS=ON", "line 1 is not a plain"),
+        ("JVMFLAGS=\"ON", "line 1 is not a plain"),
+        ("A=ON\nJVMFLAGS=\"-Xmx1g $A\"", "line 2 is not a plain"),
+        ("JVMFLAGS=\"-Xmx1g${A:+ ON -Xms1g}\"", "line 1 is not a plain"),
+        ("JVMFLAGS=\"-Dzookeeper.superUser=$hunter2\"", "line 1 is not a plain"),
+        ("JVMFLAGS=\"`cat flags`\"", "line 1 is not a plain"),
+        ("JVMFLAGS=@flags", "line 1 is not a plain"),
+        ("if false; then\n  JVMFLAGS=ON\nfi", "line 2 may not always run"),
+        ("repair() {\n  echo done\n  JVMFLAGS=ON\n}", "line 3 may not always run"),
+        ("for it in $A;do\nJVMFLAGS=ON\ndone", "line 2 may not always run"),
+        ("[ -f repair ] || return\nJVMFLAGS=ON", "line 2 may not always run"),
+        ("cat <<END\nJVMFLAGS=ON\nEND", "line 2 may not always run"),
+        ("JVMFLAGS=\"ON\"\r\n", "line 1 has a carriage return"),
+        ("\u{feff}JVMFLAGS=ON", "byte order mark"),
+        ("J\0V\0M\0", "not UTF-8"),
+    ] {
+        let error = skips_acls(script).expect_err(script);
+
+        assert_contains(&error, expected);
+        assert!(error.contains("--jvm-options") && !error.contains("hunter2"), "{error}");
+    }
 }
 
 #[test]

@@ -21,8 +21,20 @@ fn a_running_ensemble_can_only_be_rehearsed() {
     let trial = quoted(&dir.path().join("trial"));
     let config = quoted(&zookeeper.config(leader));
     let rehearse = format!("{KEEPFS} zookeeper import {config} --data {trial} --rehearse");
-    let rehearsed = try_sh(&rehearse, WAIT_TIMEOUT);
+    let with = |options| try_sh(&format!("{rehearse} --jvm-options '{options}'"), WAIT_TIMEOUT);
+
+    // The flag stands for a script that only a shell can read.
+    let script = zookeeper.config(leader).with_file_name("java.env");
+    fs::write(&script, "JVMFLAGS=$(cat flags)").unwrap();
+    assert_fails(try_sh(&rehearse, WAIT_TIMEOUT), "java.env: line 1 is not a plain assignment");
+    for wrong in ["java.env", "-Xmx1g $JVMFLAGS", "-Da=\"b"] {
+        assert_fails(with(wrong), "takes the options themselves");
+    }
+    let rehearsed = with("-Xmx1g -Djute.maxbuffer=5000000");
+    fs::remove_file(script).unwrap();
+
     assert_eq!(rehearsed.code, Some(0), "{}", rehearsed.err);
+    assert!(rehearsed.out.contains("max_request_size = \"5000000\""), "{}", rehearsed.out);
     let settings = dir.path().join("trial.toml");
     fs::write(&settings, rehearsed.out).unwrap();
 

@@ -36,6 +36,8 @@ fn server_directory(id: u64, quorum_port: &str) -> tempfile::TempDir {
     );
 
     fs::create_dir(path.join("version-2")).unwrap();
+    // The import refuses such a script. The cut-over must still find and compare the server.
+    fs::write(path.join("java.env"), "JVMFLAGS=$(cat flags)").unwrap();
     fs::write(path.join("myid"), id.to_string()).unwrap();
     fs::write(path.join("zoo.cfg"), settings).unwrap();
     directory
