@@ -41,14 +41,12 @@ export function setToken(token) {
 }
 
 // Waits until the tree changes or a few seconds pass, and updates `hostStatus` and `pollError`.
-// Forgets a token that the daemon rejects.
 export async function pollStatus() {
   const token = localStorage.getItem(TOKEN_KEY);
   const params = { after: latestStatus?.zxid, wait_seconds: POLL_SECONDS };
   const reply = await get('status', params, POLL_TIMEOUT_MS).catch((error) => error);
   if (token !== localStorage.getItem(TOKEN_KEY)) return;
   if (reply instanceof Error) {
-    if (reply.status === 401) setToken(null);
     latestError = reply;
   } else {
     latestError = null;
@@ -74,9 +72,10 @@ export async function download(route, params) {
   h('a', { href: url, download: true }).click();
 }
 
+// Forgets a token that the daemon rejects.
 async function request(target, options, noAnswerMessage) {
-  const token = encodeURIComponent(localStorage.getItem(TOKEN_KEY));
-  const headers = { ...options.headers, Authorization: `Bearer ${token}` };
+  const token = localStorage.getItem(TOKEN_KEY);
+  const headers = { ...options.headers, Authorization: `Bearer ${encodeURIComponent(token)}` };
   let response, body;
   try {
     response = await fetch(`/api/v1/${target}`, { ...options, headers });
@@ -85,6 +84,12 @@ async function request(target, options, noAnswerMessage) {
     const hasFailed = response && !response.ok;
     throw new ApiError(0, hasFailed ? `HTTP status ${response.status}` : noAnswerMessage);
   }
-  if (!response.ok) throw new ApiError(response.status, body.error);
-  return body;
+  if (response.ok) return body;
+
+  const error = new ApiError(response.status, body.error);
+  if (error.status === 401 && hasToken() && token === localStorage.getItem(TOKEN_KEY)) {
+    setToken(null);
+    latestError = error;
+  }
+  throw error;
 }
