@@ -44,7 +44,7 @@ function controls(candidates, params) {
   const choose = ({ target }) => set({ old: target.value });
   const toggle = ({ target }) => set({ metadata: target.checked || null });
   return [
-    h('label.row', 'Since', h('select', { value: params.old, onchange: choose },
+    h('label.row', 'Since', h('select.snapshot-choice', { value: params.old, onchange: choose },
       candidates.map(option), !isListed && option({ name: params.old }))),
     h('label.row',
       h('input', { type: 'checkbox', checked: params.metadata === 'true', onchange: toggle }),
