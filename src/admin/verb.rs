@@ -41,6 +41,8 @@ verbs! {
     BackupDrill = "backup.drill",
     BackupFind = "backup.find",
     BackupForget = "backup.forget",
+    BackupFree = "backup.free",
+    BackupFreePlan = "backup.free_plan",
     BackupHold = "backup.hold",
     BackupHost = "backup.host",
     BackupList = "backup.list",

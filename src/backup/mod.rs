@@ -81,6 +81,7 @@ pub mod engine;
 mod error;
 mod excludes;
 pub mod file_id;
+pub(crate) mod free;
 mod gc;
 mod ingest;
 pub(crate) mod inspect;
@@ -193,7 +194,6 @@ pub struct Backup {
     rebuilder: Rebuilder,
     #[cfg(feature = "testing")]
     reconciler: Arc<Mutex<repair::reconciler::Reconciler>>,
-    #[cfg(feature = "testing")]
     sweeper: Arc<Mutex<gc::sweeper::Sweeper>>,
     catalog: Arc<dyn Catalog>,
     engine: Arc<dyn Engine>,
@@ -242,6 +242,7 @@ impl Backup {
         let backup = Arc::new(backup);
         remote::register_service(&bulk, &backup, cluster);
         inspect::register_service(&bulk, &backup);
+        free::register_service(&bulk, &backup);
         Ok(backup)
     }
 
@@ -256,8 +257,12 @@ impl Backup {
         node: &str,
         mode: ForgetMode,
     ) -> Result<run::deletion::Deleted, Error> {
+        self.deleter()?.request(node, mode)
+    }
+
+    fn deleter(&self) -> Result<&run::deletion::Deleter, Error> {
         let unable = || Error::Backup("this replica schedules no backups".into());
-        self.deleter.as_ref().ok_or_else(unable)?.request(node, mode)
+        self.deleter.as_deref().ok_or_else(unable)
     }
 
     /// Starts the `after` hooks of the runs that a crash has interrupted. They may use the mount.

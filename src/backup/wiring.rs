@@ -101,7 +101,6 @@ impl Backup {
             rebuilder: wiring.rebuilder(),
             #[cfg(feature = "testing")]
             reconciler,
-            #[cfg(feature = "testing")]
             sweeper,
             opener,
             verifier,

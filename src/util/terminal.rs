@@ -25,9 +25,14 @@ pub fn print_error(problem: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
+/// Returns whether a user is there to answer a question.
+pub(crate) fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Asks the user at a terminal, and returns whether to go on. A script always goes on.
 pub(crate) fn confirm(question: &str) -> io::Result<bool> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+    if !can_ask() {
         return Ok(true);
     }
 

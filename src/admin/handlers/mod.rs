@@ -116,6 +116,8 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::BackupDelete => snapshots::delete(request),
         Verb::BackupDrill => backup::drill(request),
         Verb::BackupForget => snapshots::forget(request),
+        Verb::BackupFree => snapshots::free(request),
+        Verb::BackupFreePlan => snapshots::free_plan(request),
         Verb::BackupHold => backup::hold(request),
         Verb::BackupHost => backup::host(request),
         Verb::BackupList => backup::list(request),

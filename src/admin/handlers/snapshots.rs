@@ -4,6 +4,7 @@ use super::backup::{ReadHeader, TargetArguments, catalog};
 use super::{Action, AdminError, AdminRequest, BodyWriter, Caller, NodeAction, to_json};
 use crate::backup::ForgetMode;
 use crate::backup::catalog::Catalog;
+use crate::backup::free::{FreePlan, Freeing};
 use crate::backup::restore::{Holes, Output, RestoreFilter, SelectedTarget, Target, Wanted};
 use serde::Deserialize;
 use serde_json::Value;
@@ -33,6 +34,12 @@ struct SelectArguments {
 #[derive(Deserialize)]
 struct ForgetArguments {
     mode: ForgetMode,
+}
+
+#[derive(Deserialize)]
+struct FreeArguments {
+    host: String,
+    confirmed: FreePlan,
 }
 
 fn target(request: &AdminRequest<'_>) -> Result<Target, AdminError> {
@@ -100,6 +107,18 @@ pub fn is_absent(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
 pub fn forget(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     let ForgetArguments { mode } = request.arguments()?;
     to_json(request.backup.forget(&target(request)?, mode)?)
+}
+
+/// Returns what [`free`] would delete.
+pub fn free_plan(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let host = super::backup::NodeFilter::of(request)?.unwrap_or_default();
+    to_json(Freeing::new(request.backup, request.node.bulk(), &host)?.plan()?)
+}
+
+/// Ends the grace period of a node on all replicas.
+pub fn free(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let FreeArguments { host, confirmed } = request.arguments()?;
+    to_json(Freeing::new(request.backup, request.node.bulk(), &host)?.run(&confirmed)?)
 }
 
 /// Marks a node for deletion, or takes that back.

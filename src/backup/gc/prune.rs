@@ -181,24 +181,42 @@ impl Pruner {
         Ok(())
     }
 
-    /// Forgets the snapshots whose grace period has passed, and returns their number. Forgets none
-    /// unless a complete, unmarked snapshot remains.
+    /// Forgets the snapshots whose grace period has passed, and returns their number.
     fn forget_expired(&self, node: &str, now: Timestamp) -> Result<usize, Error> {
         let grace = SignedDuration::try_from(self.grace).unwrap_or(SignedDuration::MAX);
-        let is_expired = |manifest: &Manifest| {
+        self.forget_marked(node, &|manifest| {
             let since =
                 manifest.going.as_ref().and_then(|going| going.at.parse::<Timestamp>().ok());
-            manifest.held.is_none() && since.is_some_and(|since| now.duration_since(since) >= grace)
-        };
+            since.is_some_and(|since| now.duration_since(since) >= grace)
+        })
+    }
+
+    /// Returns the marked snapshots that are due and may go, by name. None may go unless a
+    /// complete, unmarked snapshot remains.
+    pub(crate) fn removable(
+        &self,
+        node: &str,
+        is_due: &dyn Fn(&Manifest) -> bool,
+    ) -> Result<BTreeMap<String, Manifest>, Error> {
         let mut manifests = self.manifests(node)?;
         let is_retained =
             |it: &&Manifest| (it.is_complete() || it.is_partial()) && it.going.is_none();
         if !manifests.values().any(|manifest| is_retained(&manifest)) {
-            return Ok(0);
+            return Ok(BTreeMap::new());
         }
 
         let in_use = directories::in_use(&*self.catalog, node)?;
-        manifests.retain(|name, it| is_expired(it) && !in_use.contains(name));
+        manifests.retain(|name, it| is_released(it) && is_due(it) && !in_use.contains(name));
+        Ok(manifests)
+    }
+
+    /// Forgets the [removable](Self::removable) snapshots, and returns their number.
+    pub(crate) fn forget_marked(
+        &self,
+        node: &str,
+        is_due: &dyn Fn(&Manifest) -> bool,
+    ) -> Result<usize, Error> {
+        let manifests = self.removable(node, is_due)?;
         if manifests.is_empty() {
             return Ok(0);
         }
@@ -211,7 +229,7 @@ impl Pruner {
 
         let mut forgotten = 0;
         for (name, manifest) in &manifests {
-            if self.catalog.forget(node, name, &is_expired)? {
+            if self.catalog.forget(node, name, &|it| is_released(it) && is_due(it))? {
                 store.note_pruned(manifest.snapshot);
                 forgotten += 1;
             }
@@ -339,6 +357,10 @@ impl Pruner {
         // The sweeper may have deleted a pruned snapshot since the listing.
         Ok(local.into_iter().filter(|id| stays(id) && store.has(FileKind::Snapshot, *id)).collect())
     }
+}
+
+fn is_released(manifest: &Manifest) -> bool {
+    manifest.going.is_some() && manifest.held.is_none()
 }
 
 /// Returns whether one of the manifest `names` belongs to `snapshot`, without reading the manifest.

@@ -1,7 +1,8 @@
 //! The sweeper: the second phase of deletion. It runs on its own thread on every replica.
 //!
 //! The catalog says what to delete, but the sweeper applies its own safeguards:
-//! 1. Every file waits for a grace period that this replica measures itself.
+//! 1. Every file waits for a grace period that this replica measures itself, unless an operator
+//!    ends it with `keepfs backup free`.
 //! 2. A snapshot file is deleted only after its manifest and with proof of a prune, and never if
 //!    the node would be left without a complete snapshot.
 //! 3. Indexes and packs are deleted only if no local snapshot loses readable data by it. This
@@ -87,6 +88,13 @@ struct Garbage {
     tombstoned: BTreeSet<FileKey>,
 }
 
+/// How long pruned data waits for its deletion.
+#[derive(Clone, Copy, PartialEq)]
+enum Wait {
+    GracePeriod,
+    None,
+}
+
 impl Sweeper {
     /// Runs rounds until the subsystem stops. Holds the lock only during a round.
     pub fn run(shared: &Mutex<Sweeper>) {
@@ -118,6 +126,13 @@ impl Sweeper {
         self.logged_errors = errors;
     }
 
+    /// Deletes a node's pruned data without a grace period.
+    pub(in crate::backup) fn free(&mut self, host: &str) -> Result<(), Error> {
+        // A snapshot that was written during the prune may need some of that data.
+        self.reindex_and_mark_bad(host)?;
+        self.sweep(host, Wait::None)
+    }
+
     fn process_node(&mut self, host: &str, errors: &mut BTreeSet<String>) {
         let mut report = |attempt: &str, outcome: Result<(), Error>| {
             errors
@@ -131,7 +146,7 @@ impl Sweeper {
             self.update_latest_stream(host, &manifests),
         );
         report("cannot check for lost data", self.reindex_and_mark_bad(host));
-        report("cannot delete unused files", self.sweep(host));
+        report("cannot delete unused files", self.sweep(host, Wait::GracePeriod));
         report("cannot refetch files marked for deletion", self.refetch(host, &manifests));
     }
 
@@ -169,7 +184,7 @@ impl Sweeper {
 
     /// Deletes a node's orphan packs and garbage, and publishes tombstones if other replicas need
     /// them.
-    fn sweep(&mut self, host: &str) -> Result<(), Error> {
+    fn sweep(&mut self, host: &str, wait: Wait) -> Result<(), Error> {
         let (catalog, repositories) = (&self.catalog, &self.repositories);
         let Some(repository) = repositories.of_host(host, &**catalog)? else { return Ok(()) };
         repository.store.ledger().shrink();
@@ -181,7 +196,7 @@ impl Sweeper {
         needs.refresh(&repository.store, &catalog.snapshots(host)?)?;
         let needs = &self.references[&repository.id()];
         let orphans_removed = self.remove_orphan_packs(host, &repository);
-        self.remove_garbage(host, &repository, needs).and(orphans_removed)?;
+        self.remove_garbage(host, &repository, needs, wait).and(orphans_removed)?;
         if repository.credentials.are_hosts() && is_holder_with_key(&repository) {
             self.tombstones.publish(host, &repository, needs)?;
         }
@@ -194,13 +209,20 @@ impl Sweeper {
         host: &str,
         repository: &Repository,
         references: &References,
+        wait: Wait,
     ) -> Result<(), Error> {
         let Sweeper { catalog, repositories, .. } = self;
         let Garbage { snapshots, upcoming, indexes, keys, tombstoned } =
             self.find_garbage(host, repository, references)?;
-        let files = snapshots.into_iter().chain(indexes).chain(keys);
-        let files: BTreeSet<_> = files.chain(tombstoned.into_iter().map(|(_, id)| id)).collect();
-        let due = repository.store.going().advance(&(&files | &upcoming), self.grace);
+        let tombstoned = BTreeSet::from_iter(tombstoned.into_iter().map(|(_, id)| id));
+        let pruned = &(&snapshots | &indexes) | &tombstoned;
+        repository.store.set_tombstoned(tombstoned);
+
+        let files = &pruned | &keys;
+        let mut due = repository.store.going().advance(&(&files | &upcoming), self.grace);
+        if wait == Wait::None {
+            due.extend(pruned);
+        }
         if due.is_disjoint(&files) {
             return Ok(());
         }

@@ -21,13 +21,15 @@ pub(crate) use client::RemoteBackups;
 pub(super) use server::register_service;
 
 use super::Backup;
-use super::run::status::files::BackupDir;
+use super::gc::retention::RetentionPlan;
+use super::run::status::files::{BackupDir, Node};
 use crate::backup_api::backups::{
     BackupError, Backups, CompareQuery, Comparison, Content, Download, FilePage, NodeList, Report,
     RestoreDone, SnapshotList,
 };
 use crate::backup_api::snapshots::Snapshot;
 use crate::backup_api::streams::RESTORE;
+use crate::error::Error;
 use cache::ReportCache;
 use parking_lot::Mutex;
 use snapshots::Reporter;
@@ -46,6 +48,11 @@ impl Backup {
     fn scheduled_dir(&self) -> Result<BackupDir, BackupError> {
         let missing = || BackupError::Unavailable("the backup scheduler is not running".into());
         self.runs.as_ref().map(|runs| runs.backup_dir()).ok_or_else(missing)
+    }
+
+    /// Returns which snapshots the node's rules keep now.
+    pub(super) fn retention_plan(&self, node: &Node) -> Result<RetentionPlan, Error> {
+        self.reporter().map_err(|error| Error::Backup(error.to_string()))?.plan(node)
     }
 
     fn reporter(&self) -> Result<Reporter, BackupError> {

@@ -11,7 +11,8 @@ use crate::backup::run::status::history::{TaskRecord, parse_time};
 use crate::backup::run::status::record::{KeyHolder, NodeRecord, Survey, TaskState};
 use crate::backup::strategy::task::Task;
 use crate::backup_api::backups::{
-    NodeList, NodeReport, Outcome, Progress, RunSummary, SentSeparately, Source, TaskReport,
+    Annotation, NodeList, NodeReport, Outcome, Progress, RunSummary, SentSeparately, Source,
+    TaskReport,
 };
 use crate::util::escape;
 use jiff::Timestamp;
@@ -72,6 +73,7 @@ impl NodeFacts<'_> {
             copies: copies.map(Copies::cells).unwrap_or_default(),
             runs,
             runs_truncated: snapshots.len() > runs_max,
+            space: SentSeparately(Annotation { space: self.record.space, ..Annotation::default() }),
         }
     }
 

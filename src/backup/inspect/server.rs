@@ -7,9 +7,7 @@ use crate::backup::{Backup, keepalive};
 use crate::backup_api::backups::{Annotated, BackupError, Backups, Content, Report};
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Json};
-use crate::util::threads;
 use bincode::Encode;
-use crossbeam_channel::bounded;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,10 +101,6 @@ fn answer<T: Encode + Send>(
     call: &mut Call,
     work: impl FnOnce() -> Result<T, BackupError> + Send,
 ) -> io::Result<()> {
-    std::thread::scope(|scope| {
-        let (sender, receiver) = bounded(1);
-        threads::spawn_scoped(scope, "backup call", move || drop(sender.send(work())))?;
-        let result = keepalive::await_result(call, &Reply::<T>::KeepAlive, &receiver)?;
-        call.send(&result.map_or_else(Reply::Failed, Reply::Done))
-    })
+    let result = keepalive::run(call, &Reply::<T>::KeepAlive, work)?;
+    call.send(&result.map_or_else(Reply::Failed, Reply::Done))
 }

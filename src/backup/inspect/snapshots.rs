@@ -74,7 +74,7 @@ impl Reporter {
         Ok(SnapshotList { snapshots, total })
     }
 
-    fn plan(&self, node: &Node) -> Result<RetentionPlan, Error> {
+    pub fn plan(&self, node: &Node) -> Result<RetentionPlan, Error> {
         let zone = self.zone(node, &History::load(&self.backup_dir, node));
         let mut rules = self.backup_dir.retention_rules(node);
         for Task { strategy, .. } in &mut rules {
@@ -130,6 +130,7 @@ fn annotation(manifest: &Manifest) -> SentSeparately {
     SentSeparately(Annotation {
         restic_host: manifest.restic_host().map(escape::message),
         unaccepted: Some(manifest.unaccepted_shrinkage().is_some()),
+        space: None,
     })
 }
 

@@ -122,7 +122,10 @@ fn missing_and_needed(repository: &Repository, engine: &dyn Engine) -> Vec<FileK
 }
 
 /// Returns the packs that are listed only in obsolete indexes.
-fn obsolete_packs(repository: &Repository, engine: &dyn Engine) -> Result<BTreeSet<FileId>, Error> {
+pub(crate) fn obsolete_packs(
+    repository: &Repository,
+    engine: &dyn Engine,
+) -> Result<BTreeSet<FileId>, Error> {
     let obsolete = repository.store.going().obsolete_indexes();
     let (mut in_obsolete, mut in_live) = (BTreeSet::new(), BTreeSet::new());
     for index in repository.store.list(FileKind::Index)? {

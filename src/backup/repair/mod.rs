@@ -1,5 +1,6 @@
 //! Keeps enough intact copies: reconciliation, scrubbing, the bucket mirror and catalog rebuilds.
 
+mod copy_survey;
 pub(crate) mod handover;
 pub(crate) mod lost_tree;
 pub(crate) mod mirror;

@@ -1,12 +1,15 @@
 //! This replica's view of every node's backups. The reconciler updates it, and the metrics and
 //! `/backup/matrix` report it.
 
+use super::copy_survey::CopySurvey;
 use crate::backup::catalog::Catalog;
-use crate::backup::file_id::{FileId, FileKind};
+use crate::backup::engine::Engine;
+use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::{Manifest, timestamp};
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
 use crate::backup::transfer::peers::{BucketStatus, CopyStatus, Location};
+use crate::backup_api::backups::Space;
 use crate::error::Error;
 use crate::util::disk_reserve;
 use crate::util::prometheus::Page;
@@ -14,10 +17,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
-/// The interval between scans of a repository for its size and oldest verification.
-const SURVEY_EVERY: Duration = Duration::from_secs(600);
 /// The number of recent snapshots that are searched for a good one.
 const FAILURES_MAX: usize = 100;
 
@@ -45,7 +45,7 @@ pub struct NodeOverview {
     pub(crate) unknown_in_bucket: Option<FileId>,
     /// See [`ReconcileStatus::lacking`].
     lacking: Arc<BTreeSet<String>>,
-    surveyed: Option<Instant>,
+    survey: Option<CopySurvey>,
 }
 
 impl NodeOverview {
@@ -56,6 +56,19 @@ impl NodeOverview {
             && self.copies == other.copies
             && self.local == other.local
             && self.unknown_in_bucket == other.unknown_in_bucket
+            && self.last_written() == other.last_written()
+    }
+
+    /// See [`CopySurvey::last_written`].
+    pub(crate) fn last_written(&self) -> BTreeMap<&'static str, Timestamp> {
+        self.survey.as_ref().map(|it| it.last_written.clone()).unwrap_or_default()
+    }
+
+    fn set_survey(&mut self, survey: CopySurvey) {
+        self.local.verified = survey.verified.clone();
+        self.local.bytes = survey.space.stored_bytes;
+        self.local.waiting_bytes = survey.space.waiting_bytes;
+        self.survey = Some(survey);
     }
 }
 
@@ -137,10 +150,28 @@ impl Overview {
         self.on_change.get().filter(|_| known.len() < before).inspect(|callback| callback());
     }
 
+    /// Scans this replica's copy of a node now, and returns its space.
+    pub(crate) fn measure(
+        &self,
+        catalog: &dyn Catalog,
+        engine: &dyn Engine,
+        node: &str,
+        repository: &Repository,
+    ) -> Result<Space, Error> {
+        let survey = CopySurvey::renew(None, catalog, engine, node, repository)?;
+        let space = survey.space;
+
+        // Only the reconciler knows the rest of an overview.
+        if self.nodes.lock().contains_key(node) {
+            self.update(node, |known| known.set_survey(survey));
+        }
+        Ok(space)
+    }
+
     /// Recomputes a node's overview. `has_snapshot` returns whether a snapshot is complete locally.
     pub(crate) fn refresh(
         &self,
-        catalog: &dyn Catalog,
+        (catalog, engine): (&dyn Catalog, &dyn Engine),
         node: &str,
         repository: &Repository,
         status: &ReconcileStatus,
@@ -174,10 +205,8 @@ impl Overview {
         });
         local.behind = local.snapshot.is_none() && !status.lacking.is_empty();
 
-        if overview.surveyed.is_none_or(|at| at.elapsed() > SURVEY_EVERY) {
-            (local.verified, local.bytes) = survey(repository)?;
-            overview.surveyed = Some(Instant::now());
-        }
+        let survey = CopySurvey::renew(overview.survey.take(), catalog, engine, node, repository)?;
+        overview.set_survey(survey);
         self.update(node, |known| {
             overview.local.bucket = known.local.bucket.take();
             overview.unknown_in_bucket = known.unknown_in_bucket;
@@ -264,20 +293,6 @@ pub(crate) fn last_good(
         }
     }
     Ok((None, failures))
-}
-
-/// Returns the day of the oldest verification and the total size of all files in bytes. The day is
-/// `None` if a file is unverified or there are no files.
-fn survey(repository: &Repository) -> Result<(Option<String>, u64), Error> {
-    let (mut oldest, mut bytes) = (Some(u64::MAX), 0);
-    for kind in FileKind::ALL {
-        for held in repository.store.survey(kind)? {
-            oldest = oldest.zip(held.proven).map(|(oldest, proven)| oldest.min(proven));
-            bytes += held.file.size;
-        }
-    }
-    let oldest = oldest.filter(|oldest| *oldest < u64::MAX);
-    Ok((oldest.map(format_day), bytes))
 }
 
 /// Formats seconds since the epoch as a UTC date, such as `2026-12-24`.

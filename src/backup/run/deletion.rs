@@ -176,6 +176,25 @@ impl Deleter {
             .collect()
     }
 
+    /// Ends the grace period of a deleted node, and frees its name.
+    pub fn unregister_now(&self, node: &Node) -> Result<(), Error> {
+        let is_marked = |it: &Tombstone| it.directory == node.directory.0 && it.is_marked;
+        if self.tombstones().iter().any(is_marked) && self.is_unwanted(node)? {
+            self.unregister(node)?;
+        }
+
+        match self.backup_dir.node(&node.name).as_ref() == Some(node) {
+            true => Err(Error::Backup(format!("{} has changed since it was deleted", node.name))),
+            false => Ok(()),
+        }
+    }
+
+    /// Deletes the repository of a deleted node without a grace period, once no node has it.
+    pub fn delete_files_now(&self, repository: FileId) -> Result<(), Error> {
+        let mut tombstones = self.tombstones().into_iter().filter(|it| it.repository == repository);
+        tombstones.try_for_each(|tombstone| self.delete_files(&tombstone))
+    }
+
     /// Carries out the deletions that are due, until the service stops.
     pub fn run(&self, shutdown: &Shutdown) {
         let mut logged = BTreeSet::new();

@@ -8,9 +8,18 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub(super) struct Findings {
     /// The snapshots that are known to be pruned, until their files are deleted.
-    pub pruned: BTreeSet<FileId>,
+    pruned: BTreeSet<FileId>,
     unknown: Option<FileId>,
     insufficient_room: u64,
+    tombstoned: BTreeSet<FileId>,
+}
+
+impl Findings {
+    /// Notes that a file is deleted.
+    pub fn forget(&mut self, file: FileId) {
+        self.pruned.remove(&file);
+        self.tombstoned.remove(&file);
+    }
 }
 
 impl Store {
@@ -29,6 +38,15 @@ impl Store {
 
     pub(crate) fn set_unknown_snapshot(&self, snapshot: Option<FileId>) {
         self.findings.lock().unknown = snapshot;
+    }
+
+    /// Returns the files that the sweeper of a replica without the key is going to delete.
+    pub(crate) fn tombstoned(&self) -> BTreeSet<FileId> {
+        self.findings.lock().tombstoned.clone()
+    }
+
+    pub(crate) fn set_tombstoned(&self, files: BTreeSet<FileId>) {
+        self.findings.lock().tombstoned = files;
     }
 
     /// Notes that the room which the disk has now was too little for a backup.

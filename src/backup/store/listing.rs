@@ -21,6 +21,12 @@ impl Store {
         Ok(files)
     }
 
+    /// Returns the total size of those files.
+    pub(crate) fn bytes(&self) -> Result<u64, Error> {
+        let of_kind = |kind| Ok(self.list(kind)?.iter().map(|file| file.size).sum::<u64>());
+        FileKind::ALL.into_iter().map(of_kind).sum()
+    }
+
     /// Lists the local files of one kind. Snapshots include pending ones.
     pub fn list(&self, kind: FileKind) -> Result<Vec<RepositoryFile>, Error> {
         Ok(self.survey(kind)?.into_iter().map(|present| present.file).collect())

@@ -1,6 +1,7 @@
 //! Stores the `locks/` files of restic clients.
 //!
-//! keepfs neither creates nor honors these locks, because it never deletes a file that is in use.
+//! keepfs creates none. Only `keepfs backup free` honors them: otherwise the grace period protects
+//! the files that are in use.
 
 use super::{Store, remove_if_present};
 use crate::backup::file_id::FileId;
@@ -10,10 +11,13 @@ use crate::util::disk_reserve;
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Maximum number of lock files. Each restic process creates one, and leaves it behind if it is
 /// killed.
 const MAX_LOCKS: usize = 1000;
+/// restic renews a lock every five minutes, and ignores one of this age.
+const STALE_AGE: Duration = Duration::from_mins(30);
 
 /// The lock files of one repository.
 pub struct ResticLocks<'a> {
@@ -36,6 +40,13 @@ impl ResticLocks<'_> {
             Some((id, entry.metadata().ok()?.len()))
         });
         Ok(listed.collect())
+    }
+
+    /// Returns whether a restic client may still be at work.
+    pub fn has_fresh(&self) -> Result<bool, Error> {
+        let entries = self.store.entries("locks")?;
+        let mut times = entries.iter().filter_map(|entry| entry.metadata().ok()?.modified().ok());
+        Ok(times.any(|at| at.elapsed().unwrap_or_default() < STALE_AGE))
     }
 
     /// Returns the contents of a lock file.

@@ -60,6 +60,8 @@ pub struct Store {
     residency: ResidencyState,
     findings: Mutex<findings::Findings>,
     metrics: Arc<Metrics>,
+    /// Each reader of blobs has a clone.
+    readers: Arc<()>,
 }
 
 /// A file that is present on the disk.
@@ -105,6 +107,7 @@ impl Store {
             residency,
             findings: Mutex::default(),
             metrics,
+            readers: Arc::default(),
         })
     }
 
@@ -125,6 +128,15 @@ impl Store {
     /// Returns the grace timers of the files marked for deletion.
     pub fn going(&self) -> &GraceTimers {
         &self.grace_timers
+    }
+
+    /// Counts the caller as a reader until it drops the result.
+    pub(crate) fn add_reader(&self) -> Arc<()> {
+        self.readers.clone()
+    }
+
+    pub(crate) fn has_readers(&self) -> bool {
+        Arc::strong_count(&self.readers) > 1
     }
 
     /// Returns the missing files of these kinds: files that were stored here, and packs that a
@@ -375,7 +387,7 @@ impl Store {
         // The lock keeps a concurrent verification from marking the file as expected again.
         let _guard = self.writer.lock_renames();
         self.ledger.remove((kind, id));
-        self.findings.lock().pruned.remove(&id);
+        self.findings.lock().forget(id);
         for path in [self.final_path(kind, id), self.retained_path(id), self.damaged_path(id)] {
             remove_if_present(&path)?;
         }

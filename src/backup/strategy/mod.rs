@@ -14,6 +14,7 @@
 
 mod bandwidth;
 mod cron;
+mod effects;
 mod exclude_file;
 mod keep;
 mod lists;
@@ -31,6 +32,7 @@ mod values;
 mod walk;
 
 pub use bandwidth::Bandwidth;
+pub(crate) use effects::{Effect, effects};
 pub(crate) use exclude_file::ExcludeFile;
 pub use keep::{Keep, Per};
 #[cfg(feature = "testing")]
@@ -49,6 +51,9 @@ use std::time::Duration;
 
 /// The lock directory in which a task queues unless its strategy sets `lock`.
 pub(crate) const DEFAULT_LOCK: &str = "/backup/lock";
+
+/// The value of `alarm = none`.
+pub(crate) const NO_ALARM: Duration = Duration::MAX;
 
 /// A backup policy: a source, a schedule, a retention policy and hooks.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,7 +77,8 @@ pub struct Strategy {
     pub bandwidth: Option<Bandwidth>,
     /// The retention policy. `None` keeps all snapshots.
     pub keep: Option<Keep>,
-    /// The age of the last good backup at which an alarm is raised.
+    /// The age of the last good backup at which an alarm is raised. `None` selects the default, and
+    /// [`Duration::MAX`] raises none.
     pub alarm: Option<Duration>,
     /// A shell command to run when an alarm is raised.
     pub notify: Option<String>,
@@ -87,7 +93,7 @@ pub struct Strategy {
     pub before: Option<String>,
     /// A shell command to run after the backup, whatever the result.
     pub after: Option<String>,
-    /// A shell command to run last, if the run failed.
+    /// A shell command to run last, if the run failed, or when a stream has failed.
     pub failed: Option<String>,
     /// Whether a run reads its snapshot back before it reports `ok`.
     pub verifies: bool,

@@ -69,6 +69,14 @@ struct Entry {
     settings: Result<Vec<Setting>, SyntaxError>,
 }
 
+/// The place where a setting stands.
+pub(crate) struct Origin {
+    /// The name of the strategy file, or `None` for the node's own `strategy`.
+    pub file: Option<String>,
+    pub line: usize,
+    pub key: String,
+}
+
 /// Validates a strategy file, and returns its first error. Missing settings are not an error,
 /// because a node may add them.
 pub fn check_strategy(name: &str, text: &[u8]) -> Result<(), Fault> {
@@ -164,6 +172,21 @@ pub(crate) fn referenced_files(
     entries.into_iter().rev().map(|entry| (entry.name, entry.line)).collect()
 }
 
+/// Returns the settings of each entry, in the order of [`parse_tasks`], without the overridden ones.
+pub(super) fn origins(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Vec<Vec<Origin>> {
+    let of_entry = |entry: Entry| {
+        let own = entry.settings.unwrap_or_default();
+        let (name, text) = find_strategy(&entry.name, find).unwrap_or_default();
+        let mut shared = parse_settings(&text).unwrap_or_default();
+        shared.retain(|setting| own.iter().all(|it| it.key != setting.key));
+
+        let shared = shared.into_iter().map(|setting| (Some(name.clone()), setting));
+        let all = shared.chain(own.into_iter().map(|setting| (None, setting)));
+        all.map(|(file, Setting { line, key, .. })| Origin { file, line, key }).collect()
+    };
+    parse_entries(text, find).unwrap_or_default().into_iter().map(of_entry).collect()
+}
+
 /// Splits a node's `strategy` into entries. Settings above the first name belong to `auto`, so a
 /// strategy file is also a valid `strategy`.
 fn parse_entries(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Result<Vec<Entry>, Fault> {
@@ -201,8 +224,19 @@ fn parse_entry(line: &Line<'_>) -> Entry {
     }
 }
 
-/// Resolves an entry against its strategy file. The built-in names need no file. The file's size
-/// is taken from `budget`.
+/// Returns the name and the text of the strategy that an entry names. The built-in names need no
+/// file.
+fn find_strategy(name: &str, find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Option<(String, Vec<u8>)> {
+    if let Some(text) = find(name) {
+        return Some((name.to_owned(), text));
+    }
+
+    let lower = name.to_lowercase();
+    let is_built_in = Kind::named(&lower).is_some() || lower == STREAM;
+    is_built_in.then(|| (lower.clone(), find(&lower).unwrap_or_default()))
+}
+
+/// Resolves an entry against its strategy file. The file's size is taken from `budget`.
 fn resolve_task(
     entry: Entry,
     find: &dyn Fn(&str) -> Option<Vec<u8>>,
@@ -210,14 +244,8 @@ fn resolve_task(
 ) -> Result<Task, EntryError> {
     let (number, overrides) = (entry.line, entry.settings.map_err(Fault::from)?);
     let fault = |why: String| Fault::new(number, why);
-    let lower = entry.name.to_lowercase();
-    let (name, text) = match find(&entry.name) {
-        Some(text) => (&entry.name, text),
-        None if Kind::named(&lower).is_some() || lower == STREAM => {
-            (&lower, find(&lower).unwrap_or_default())
-        }
-        None => return Err(fault(format!("there is no /backup/strategy/{}", entry.name)).into()),
-    };
+    let unknown = || fault(format!("there is no /backup/strategy/{}", entry.name));
+    let (name, text) = &find_strategy(&entry.name, find).ok_or_else(unknown)?;
     *budget = budget.checked_sub(text.len()).ok_or_else(|| {
         fault(format!("a node's strategies add up to more than {} MiB", SHARED_BYTES_MAX >> 20))
     })?;
@@ -225,7 +253,7 @@ fn resolve_task(
     let in_strategy_file = |inner: Fault| {
         fault(format!("/backup/strategy/{name}, line {}: {}", inner.line, inner.why))
     };
-    let settings = parse_settings(&text).map_err(in_strategy_file)?;
+    let settings = parse_settings(text).map_err(in_strategy_file)?;
     // Validate the strategy file alone first, so that its errors are reported with its own lines.
     build_task(name, &settings, &[]).map_err(in_strategy_file)?;
     let mut task = Task { line: number, ..build_task(name, &settings, &overrides)? };

@@ -154,7 +154,7 @@ const ROWS: &[Row] = &[
         "alarm",
         "26h",
         Value::Text(|task, value| {
-            task.strategy.alarm = Some(duration(value).map_err(|why| format!("alarm: {why}"))?);
+            task.strategy.alarm = Some(values::alarm(value)?);
             Ok(())
         }),
     ),

@@ -1,6 +1,6 @@
 //! A task: everything that one entry of a node's `strategy` says.
 
-use super::{STREAM, Strategy};
+use super::{RESTIC, STREAM, Strategy};
 use crate::util::escape;
 
 /// One entry of a node's `strategy`: a named strategy with the node's overrides applied.
@@ -28,6 +28,11 @@ impl Task {
     /// write.
     pub fn is_of_streams(&self) -> bool {
         self.strategy.command.is_none() && self.strategy.paths.is_empty()
+    }
+
+    /// Returns whose snapshots a task without a source configures: [`RESTIC`] or [`STREAM`].
+    pub(crate) fn writers(&self) -> &'static str {
+        if self.name == RESTIC { RESTIC } else { STREAM }
     }
 
     /// Returns the task's identity within its node: the name, followed by the paths or command.

@@ -6,6 +6,7 @@ use crate::limits::REPLICAS_MAX;
 use crate::util::units::duration;
 use ignore::gitignore::GitignoreBuilder;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 pub(super) fn invalid(key: &str, expected: &str, value: &str) -> String {
     format!("{key} is {expected}, not {}", value.escape_debug())
@@ -85,6 +86,13 @@ pub(super) fn compression(value: &str) -> Result<i32, String> {
     let level = value.parse().ok().filter(|level| (1..=19).contains(level));
     let level = level.or(value.eq_ignore_ascii_case("none").then_some(0));
     level.ok_or_else(|| "compression is none, or a number from 1 to 19".to_owned())
+}
+
+pub(super) fn alarm(value: &str) -> Result<Duration, String> {
+    match value.eq_ignore_ascii_case("none") {
+        true => Ok(super::NO_ALARM),
+        false => duration(value).map_err(|why| format!("alarm: {why}; for no alarm, write `none`")),
+    }
 }
 
 /// Parses a `timeout` value, which sets the limit for both the run and its hooks.

@@ -83,9 +83,12 @@ pub struct CopyStatus {
     /// Whether the disk has no space for the missing files.
     #[serde(default, skip_serializing_if = "is_false")]
     pub full: bool,
-    /// The total size of the files, updated periodically.
+    /// The total size of the files, updated after each snapshot and each deletion.
     #[serde(default)]
     pub bytes: u64,
+    /// The part of `bytes` that waits for the grace period.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub waiting_bytes: u64,
     /// A snapshot of this copy that is neither in the catalog nor known to be pruned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unknown: Option<FileId>,
@@ -109,6 +112,10 @@ pub struct BucketStatus {
 
 fn is_false(value: &bool) -> bool {
     !value
+}
+
+fn is_zero(value: &u64) -> bool {
+    *value == 0
 }
 
 impl Location {

@@ -1,5 +1,6 @@
-//! What a report says of a snapshot in a list that follows the report, where 0.1.9 expects it.
+//! What a report says of a snapshot or a node in a list that follows it, where 0.1.9 expects that.
 
+use super::nodes::Space;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -14,6 +15,9 @@ pub(crate) struct Annotation {
     /// Whether it is a complete stream that has shrunk, and no operator has accepted that.
     /// `None` without a manifest.
     pub unaccepted: Option<bool>,
+    /// Only a node has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub space: Option<Space>,
 }
 
 /// An annotation in a report, in whose encoding it takes no bytes.

@@ -15,7 +15,7 @@ pub(crate) use contents::{
     FilePage,
 };
 pub(crate) use nodes::{
-    CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary,
+    CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary, Space,
     TaskReport,
 };
 pub(crate) use snapshot_list::{Outcome, Retention, SnapshotList, SnapshotReport, Source};

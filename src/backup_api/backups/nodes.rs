@@ -3,7 +3,7 @@
 use super::annotation::{Annotated, Annotation, SentSeparately};
 use super::snapshot_list::{Outcome, Source};
 use bincode::{Decode, Encode};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The nodes, the least healthy first.
 #[derive(Clone, Encode, Decode, Serialize)]
@@ -15,8 +15,13 @@ pub(crate) struct NodeList {
 
 impl Annotated for NodeList {
     fn annotations(&mut self) -> impl Iterator<Item = &mut Annotation> {
-        let runs = self.nodes.iter_mut().flat_map(|it| it.newest.iter_mut().chain(&mut it.runs));
-        runs.map(|run| &mut run.annotation.0)
+        let mut runs = Vec::new();
+        let mut spaces = Vec::new();
+        for node in &mut self.nodes {
+            runs.extend(node.newest.iter_mut().chain(&mut node.runs));
+            spaces.push(&mut node.space);
+        }
+        runs.into_iter().map(|run| &mut run.annotation).chain(spaces).map(|it| &mut it.0)
     }
 }
 
@@ -42,6 +47,20 @@ pub(crate) struct NodeReport {
     pub runs: Vec<RunSummary>,
     /// Whether there are snapshots older than `runs`.
     pub runs_truncated: bool,
+    #[serde(serialize_with = "only_space")]
+    pub space: SentSeparately,
+}
+
+/// The space that a node takes on one replica.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Space {
+    pub stored_bytes: u64,
+    /// The part that waits for the grace period.
+    pub waiting_bytes: u64,
+}
+
+fn only_space<S: Serializer>(annotation: &SentSeparately, to: S) -> Result<S::Ok, S::Error> {
+    annotation.0.space.serialize(to)
 }
 
 impl NodeReport {

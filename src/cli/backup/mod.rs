@@ -9,6 +9,7 @@
 mod check;
 mod compare;
 mod forget;
+mod free;
 mod keys;
 mod names;
 mod rebuild;
@@ -34,8 +35,9 @@ use std::process::ExitCode;
 ///
 /// Each subcommand contacts a daemon on this host. All but `store` must be run as root or as the
 /// daemon's user.
-/// On an observer, or with --cluster, it contacts a remote replica; `forget`, `delete`, `pause`,
-/// `resume`, `rebuild-catalog` and `key` do not support that. `schedule` and `store` need a mount.
+/// On an observer, or with --cluster, it contacts a remote replica; `forget`, `delete`, `free`,
+/// `pause`, `resume`, `rebuild-catalog` and `key` do not support that. `schedule` and `store` need
+/// a mount.
 ///
 /// NODE is a name, such as `web1` or `web1/`, or a path that also selects its mount, such as
 /// `/keep/backup/node/web1`.
@@ -71,6 +73,9 @@ pub struct Args {
 #[derive(clap::Subcommand)]
 enum BackupCommand {
     /// Show each node's last successful backup, its age, the next run, and any problems.
+    ///
+    /// STORED is the space that the node takes on one replica, and IN GRACE is the part of it that
+    /// `keepfs backup free` would free.
     ///
     /// Exits with 1 if a node has failed, has an alarm or has no backup yet, or if there is no
     /// quorum.
@@ -152,6 +157,7 @@ enum BackupCommand {
         #[arg(short = 'n', long)]
         dry_run: bool,
     },
+    Free(free::Args),
     /// Protect a snapshot from pruning, regardless of retention rules.
     ///
     /// A time or `latest` holds all snapshots that a restore of it reads.
@@ -195,10 +201,11 @@ Examples:
     Matrix,
     /// Show errors in strategies, the next runs, and what each exclude matches.
     ///
-    /// Exits with 1 if a strategy has an error, or a text for one was refused and the file has not
-    /// been written since. Paths are searched only on the node's own host, for up to 10 seconds for
-    /// each line; other hosts show the matches of the last run. With --json the errors are an
-    /// array; with --json and NODE, an object has `faults` and `tasks`.
+    /// Exits with 1 if a strategy has an error or a setting without an effect, or a text for one
+    /// was refused and the file has not been written since. Paths are searched only on the node's
+    /// own host, for up to 10 seconds for each line; other hosts show the matches of the last run.
+    /// With --json the errors are an array; with --json and NODE, an object has `faults` and
+    /// `tasks`.
     Check {
         /// Check only this node, and the strategies that it names [default: all nodes].
         #[arg(value_parser = names::node)]
@@ -242,6 +249,7 @@ impl BackupCommand {
             Self::Find(args) => vec![&args.target],
             Self::Forget(args) => Vec::from_iter(&args.snapshots),
             Self::Delete(args) => vec![&args.node],
+            Self::Free(args) => vec![&args.node],
             Self::Restore(args) => vec![&args.target],
             Self::Store(args) => vec![&args.node],
             Self::Key(command) => vec![command.node()],
@@ -283,6 +291,7 @@ fn run_subcommand(args: &Args, daemon: Daemon) -> Result<ExitCode, Error> {
         BackupCommand::Find(what) => compare::find(&daemon, what, args.json)?,
         BackupCommand::Forget(what) => forget::run(&daemon, what, args.json).map(|()| true)?,
         BackupCommand::Delete(what) => forget::delete(&daemon, what, args.json).map(|()| true)?,
+        BackupCommand::Free(what) => free::run(&daemon, what, args.json)?,
         BackupCommand::Pause { node } => set_paused(&daemon, node, true, args.json)?,
         BackupCommand::Resume { node } => set_paused(&daemon, node, false, args.json)?,
         BackupCommand::Restore(what) => return restore::run(&daemon, what, args.json),

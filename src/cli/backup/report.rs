@@ -106,12 +106,15 @@ fn as_table(nodes: &[NodeStatus]) -> String {
         copies.extend(others.iter().map(|(holder, state)| format!(", {holder}={state}")));
 
         let last_good = brief.age_seconds.or(brief.last_good_seconds);
+        let size = |bytes: Option<u64>| bytes.map_or("-".into(), |it| ByteSize(it).to_string());
         rows.push(vec![
             row.node.clone(),
             brief.verdict.clone(),
             row.host.clone().unwrap_or("-".into()),
             last_good.map_or("never".into(), |seconds| format!("{} ago", age(seconds))),
             brief.next_due.clone().unwrap_or("-".into()),
+            size(brief.space.map(|it| it.stored_bytes)),
+            size(brief.space.map(|it| it.waiting_bytes)),
             if brief.copies.is_empty() { "-".into() } else { copies },
         ]);
 
@@ -121,7 +124,8 @@ fn as_table(nodes: &[NodeStatus]) -> String {
         }
     }
 
-    let heading = ["NODE", "HEALTH", "HOST", "LAST GOOD", "NEXT RUN", "COPIES"];
+    let heading =
+        ["NODE", "HEALTH", "HOST", "LAST GOOD", "NEXT RUN", "STORED", "IN GRACE", "COPIES"];
     let gap = if notes.is_empty() { "" } else { "\n" };
     table(&heading, &rows, Vec::clone) + gap + &notes
 }
@@ -136,6 +140,7 @@ fn as_json(row: &NodeStatus) -> Value {
     value["host"] = json!(row.host);
     value["host_is_here"] = json!(row.is_here);
     value["age_seconds"] = json!(row.assessment.brief.age_seconds);
+    value["space"] = json!(row.assessment.brief.space);
     value["healthy"] = json!(row.assessment.is_healthy);
     value
 }

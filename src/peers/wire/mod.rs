@@ -45,7 +45,8 @@
 //! A call begins as a request on the bulk channel. Its frames carry values of the service `backup`,
 //! or bytes of the service `control` as on the control socket. The service `members` sends one JSON
 //! string with the replica's view of the members. The service `backup-inspect` serves an observer's
-//! console (`src/backup/inspect/protocol.rs`).
+//! console (`src/backup/inspect/protocol.rs`). Only replicas may call `backup-free`
+//! (`src/backup/free/protocol.rs`).
 //!
 //! An observer without a cache calls the service `prepare-restart` on each replica before a
 //! restart. The replica writes a snapshot if its log is long, and answers with an empty frame.

@@ -72,6 +72,11 @@ impl BrowseCache {
         }
     }
 
+    /// Drops a node's index if it has not been used for `idle`.
+    pub fn let_go_of(&self, name: &str, idle: Duration) {
+        self.nodes.lock().retain(|it, node| it != name || node.last_used.lock().elapsed() < idle);
+    }
+
     /// Returns a node's slot. If the cache is full, a new slot evicts the least recently used one.
     fn node(&self, name: &str) -> Arc<NodeSlot> {
         let mut nodes = self.nodes.lock();

@@ -314,7 +314,7 @@ impl Reconciler {
         let has_all = !self.absent(host, &names).flatten().any(|manifest| manifest.is_kept());
         let has = |name: &str| has_all && is_present(name);
         let updated = self.overview.refresh(
-            &*self.catalog,
+            (&*self.catalog, &*self.engine),
             host,
             &repository,
             &status,

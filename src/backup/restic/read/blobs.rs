@@ -33,6 +33,7 @@ pub struct BlobReader {
     unavailable: Mutex<BTreeMap<FileId, Instant>>,
     /// When the peers were last asked for further indexes.
     asked_peers: Mutex<Option<Instant>>,
+    _reading: Arc<()>,
 }
 
 struct Location {
@@ -105,6 +106,7 @@ impl BlobReader {
             locations,
             unavailable: Mutex::default(),
             asked_peers: Mutex::default(),
+            _reading: repository.store.add_reader(),
         }
     }
 

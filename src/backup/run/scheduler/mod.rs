@@ -14,6 +14,7 @@ mod prune_state;
 mod prunes;
 mod publish;
 mod schedule;
+mod stream_hooks;
 mod tick;
 pub(crate) mod watch;
 #[cfg(test)]
@@ -138,6 +139,7 @@ pub struct Scheduler {
     survey: Survey,
     /// The texts of [`Message::Aborted`] that are not yet written to the tree, by node.
     aborted: BTreeMap<String, String>,
+    stream_hooks: BTreeMap<String, stream_hooks::StartedHooks>,
 }
 
 impl Scheduler {
@@ -193,6 +195,7 @@ impl Scheduler {
             alarms: None,
             survey,
             aborted: BTreeMap::new(),
+            stream_hooks: BTreeMap::new(),
         }
     }
 

@@ -58,6 +58,7 @@ impl Scheduler {
             self.agenda.visit_soon(&node.name);
         }
 
+        self.run_stream_hooks(node, &record);
         let verdict = record.verdict(now);
         self.write_status(node, &record, &verdict, now);
         self.notify_on_observer(node, &verdict.alarms);
@@ -110,6 +111,7 @@ impl Scheduler {
         if !record.host_state.runs_backups() && self.backup_dir.is_orphan(&node) {
             self.write_status(&node, &record, &verdict, now);
         }
+        self.run_unowned_stream_hooks(&node, &record);
         self.verdicts.insert(node.name.clone(), (node, verdict));
     }
 

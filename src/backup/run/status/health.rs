@@ -8,8 +8,8 @@ use super::pause;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
 use super::remedy::Remedy;
 use crate::backup::model::manifest::timestamp;
-use crate::backup::strategy::Strategy;
 use crate::backup::strategy::task::Task;
+use crate::backup::strategy::{NO_ALARM, RESTIC, STREAM, Strategy};
 use crate::backup_api::backups::{Health, Problem, ProblemKind};
 use crate::cluster::NO_INTACT_COPY;
 use crate::tree::{UNREVIEWED, is_tree_node_name};
@@ -18,7 +18,7 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 
 /// The longest that a scheduled backup may be late before that is an alarm.
 const LATE_MAX: SignedDuration = SignedDuration::from_hours(24);
-/// The age of the last stream from which a node without any deadline gets a notice.
+/// The `alarm` of a source that has neither that setting nor a `period`.
 const SILENCE_MAX: SignedDuration = SignedDuration::from_hours(48);
 
 /// The decision on one node, with its reasons.
@@ -114,7 +114,8 @@ impl NodeRecord {
             review.host();
             review.strategy();
             review.tasks();
-            review.silence(now);
+            review.writers(STREAM);
+            review.writers(RESTIC);
             review.copies();
             review.upkeep();
         }
@@ -295,27 +296,43 @@ impl Review<'_> {
         }
     }
 
-    /// Notes that the writers of a node have stopped, if no setting says how often they write.
-    fn silence(&mut self, now: Timestamp) {
+    /// Gives the default alarm to the streams or restic clients that the node has, unless a line
+    /// sets theirs. A line without a snapshot may be there only for its `keep` rule.
+    fn writers(&mut self, writers: &str) {
         let record = self.record;
-        let has_no_limit = |it: &Task| {
-            it.is_of_streams() && it.strategy.alarm.is_none() && it.strategy.period.is_none()
-        };
-        // The tree is saved only when it changes.
-        let may_rest = record.paused.is_some() || is_tree_node_name(record.name.as_bytes());
-        if may_rest || !record.declared.iter().all(has_no_limit) {
+        let is_theirs = |task: &Task| task.is_of_streams() && task.writers() == writers;
+        let sets_alarm = |task: &Task| is_theirs(task) && task.strategy.alarm.is_some();
+        let is_reviewed =
+            record.reviewed.is_empty() || record.reviewed.iter().any(|it| sets_alarm(&it.task));
+        let is_retired = writers == STREAM && record.has_retired_streams;
+        if is_retired || is_reviewed && record.declared.iter().any(sets_alarm) {
             return;
         }
 
-        let times = record.tasks.iter().filter_map(|it| parse_time(&it.record.good.as_ref()?.at));
-        if let Some(last) = times.max().filter(|last| now.duration_since(*last) > SILENCE_MAX) {
-            let message = format!(
-                "no backup since {}, and no alarm is set: add one to its `strategy`, as in \
-                 `stream alarm=8d`, or pause the node",
-                timestamp(last)
-            );
-            self.advise(ProblemKind::Snapshot, message, Remedy::Store);
+        let states = record.tasks.iter().filter(|it| is_theirs(&it.task));
+        let times = states.filter_map(|it| parse_time(&it.record.good.as_ref()?.at));
+        let Some(last) = times.chain(record.last_written.get(writers).copied()).max() else {
+            return;
+        };
+
+        let message = format!("no good backup since {}", timestamp(last));
+        if let Some(Deadline { at, message }) = self.default_deadline(writers, &message, last) {
+            let task =
+                record.declared.iter().find(|it| is_theirs(it) && it.strategy.notify.is_some());
+            self.alarm(message, Remedy::Store, Onset::At(at), task);
         }
+    }
+
+    /// A pause retires a node, and the tree is saved only when it changes.
+    fn default_deadline(&self, id: &str, message: &str, since: Timestamp) -> Option<Deadline> {
+        if self.record.paused.is_some() || is_tree_node_name(self.record.name.as_bytes()) {
+            return None;
+        }
+
+        let hint =
+            "if more than two days are normal, set `alarm`, as in `alarm=8d` or `alarm=none`";
+        let at = since.saturating_add(SILENCE_MAX).ok()?;
+        Some(Deadline { at, message: format!("{id}: {message}; {hint}") })
     }
 
     /// Returns when the task `id` is late by the settings of `strategy`, if that sets a limit.
@@ -328,6 +345,9 @@ impl Review<'_> {
         let message = format!("{what} {}", timestamp(since));
 
         Some(match strategy.alarm {
+            Some(NO_ALARM) => return None,
+            None if strategy.paths.is_empty() && strategy.command.is_none() => return None,
+            None if strategy.period.is_none() => self.default_deadline(id, &message, since)?,
             Some(max_age) => Deadline {
                 at: since.saturating_add(max_age).ok()?,
                 message: format!("{id}: {message}"),

@@ -203,22 +203,66 @@ fn a_task_is_overdue_one_period_and_at_most_a_day_after_it_was_due() {
     }
 }
 
+/// B33
 #[test]
-fn streams_that_have_stopped_get_a_notice_unless_that_is_expected() {
+fn a_source_without_a_period_has_an_alarm_after_two_days() {
+    const TASK: &str = "full path=/run/src";
+    const OLD: &str = "2026-12-26T00:00:00Z";
+    let alarms = |count, change: &dyn Fn(&mut NodeRecord)| match count {
+        0 => check("ok", "ok", 0, change),
+        _ => check("warning", "alarm", count, change),
+    };
+
+    for (settings, last, count) in [
+        ("", "2026-12-27T01:00:00Z", 0),
+        ("", OLD, 1),
+        ("alarm=8d", OLD, 0),
+        ("alarm=none", OLD, 0),
+        ("period=1d alarm=none", OLD, 0),
+        ("period=1w", OLD, 0),
+    ] {
+        alarms(count, &|it| {
+            it.declared = vec![task(&format!("{TASK} {settings}"))];
+            it.tasks[0].record.good.as_mut().unwrap().at = last.into();
+        });
+    }
+
+    // The node's scheduled task is healthy.
+    for (lines, writers, count) in [
+        ("", "stream", 1),
+        ("", "restic", 1),
+        ("stream; auto keep=all", "stream", 1),
+        ("stream; auto keep=all", "", 0),
+        ("stream alarm=none; auto keep=all", "stream", 0),
+        ("stream alarm=none", "restic", 1),
+        ("auto name=restic keep=all alarm=none", "restic", 0),
+    ] {
+        alarms(count, &|it| {
+            it.declared.extend(lines.split_terminator(';').map(task));
+            it.last_written.insert(writers, OLD.parse().unwrap());
+        });
+    }
+
     let stop = |node: &mut NodeRecord| {
         node.declared.clear();
         node.tasks[0].task = Task::of_streams();
-        node.tasks[0].record.good.as_mut().unwrap().at = "2026-12-26T00:00:00Z".into();
+        node.tasks[0].record.good.as_mut().unwrap().at = OLD.into();
     };
-
-    check("ok", "ok", 0, |it| it.declared.clear());
-    check("warning", "ok", 0, stop);
-    check("ok", "ok", 0, |it| {
-        stop(it);
-        it.declared = vec![task("stream alarm=8d")];
-    });
-    check("ok", "ok", 0, |it| {
-        stop(it);
-        it.name = crate::tree::TREE_NODE.into();
-    });
+    type Change = fn(&mut NodeRecord);
+    let changes: [(&str, usize, Change); 5] = [
+        ("warning", 1, |_| {}),
+        ("paused", 0, |it| it.paused = Some("retired".into())),
+        ("ok", 0, |it| it.name = crate::tree::TREE_NODE.into()),
+        ("ok", 0, |it| it.has_retired_streams = true),
+        ("warning", 1, |it| {
+            it.declared = vec![task("stream alarm=none")];
+            review(it, "stream");
+        }),
+    ];
+    for (health, count, change) in changes {
+        check(health, "", count, |it| {
+            stop(it);
+            change(it);
+        });
+    }
 }

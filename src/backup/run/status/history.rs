@@ -64,6 +64,9 @@ pub struct History {
     /// The host that last had the node. Releases up to 0.1.4 do not write it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostIdentity>,
+    /// The hash of the failure for which a `failed` hook has last run, by [`Task::writers`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hooked: BTreeMap<String, FileId>,
 }
 
 /// What decides when a node is pruned.

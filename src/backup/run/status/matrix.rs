@@ -9,6 +9,7 @@ use crate::backup::file_id::FileId;
 use crate::backup::model::manifest::Verified;
 use crate::backup::repair::overview::NodeOverview;
 use crate::backup::transfer::peers::{BucketStatus, COPIES, CopyStatus, LOCATION};
+use crate::backup_api::backups::Space;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::tree::Ino;
@@ -220,6 +221,17 @@ impl CopyReports {
     /// Returns what each replica reports about `node`.
     pub fn of(&self, node: &str) -> impl Iterator<Item = Option<&CopyStatus>> {
         self.0.iter().map(move |report| report.copy(node))
+    }
+
+    /// Returns the most that a node takes on an active holder. All of a deleted node waits.
+    pub fn space(&self, node: &str, is_deleted: bool) -> Option<Space> {
+        let copies = self.0.iter().filter(|it| it.is_active).filter_map(|it| it.copy(node));
+        let held = copies.filter(|copy| !copy.elsewhere);
+
+        let stored_bytes = held.clone().map(|copy| copy.bytes).max()?;
+        let pruned_bytes = held.map(|copy| copy.waiting_bytes).max()?;
+        let waiting_bytes = if is_deleted { stored_bytes } else { pruned_bytes };
+        Some(Space { stored_bytes, waiting_bytes })
     }
 
     pub fn is_away(&self, replica: &str) -> bool {

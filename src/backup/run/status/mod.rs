@@ -16,6 +16,7 @@ pub(crate) mod health;
 mod health_tests;
 pub(crate) mod history;
 mod host_errors;
+mod idle_settings;
 pub mod matrix;
 mod node_problems;
 mod observers;

@@ -16,7 +16,8 @@ use crate::backup::model::credentials::{Credentials, KeyFileKind};
 use crate::backup::model::stored_text::{OldStatus, report_failure};
 use crate::backup::repair::overview::{NodeOverview, Overview};
 use crate::backup::strategy::task::Task;
-use crate::backup::strategy::{Fault, RESTIC};
+use crate::backup::strategy::{Fault, RESTIC, STREAM};
+use crate::backup_api::backups::Space;
 use crate::cluster::health::observers;
 use crate::util::escape;
 use jiff::Timestamp;
@@ -43,6 +44,12 @@ pub(crate) struct NodeRecord {
     pub unreviewed: Option<String>,
     /// The tasks that keepfs runs, and those for which others have written a snapshot.
     pub tasks: Vec<TaskState>,
+    /// The time of the last good snapshot that others have written, by [`Task::writers`]. `tasks`
+    /// can be more recent, but lacks the writers that have stopped long ago.
+    pub last_written: BTreeMap<&'static str, Timestamp>,
+    /// Whether its `backup` was removed, and its `strategy` has no line for streams either.
+    pub has_retired_streams: bool,
+    pub space: Option<Space>,
     pub history: History,
     /// Has no activity and no due times while no host runs the node.
     pub report: OwnerReport,
@@ -189,6 +196,7 @@ impl Survey {
             history.drills.retain(|id, drill| drill.without_line || is_declared(id));
         }
 
+        let is_deleted = pause::is_deleted(backup_dir, node);
         NodeRecord {
             name: node.name.clone(),
             host,
@@ -201,13 +209,16 @@ impl Survey {
             reviewed,
             unreviewed: backup_dir.review_warning(node, declared),
             tasks,
+            last_written: known.map(NodeOverview::last_written).unwrap_or_default(),
+            has_retired_streams: self.has_retired_streams(node, declared),
+            space: self.copy_reports.space(&node.name, is_deleted),
             history,
             report: owner.report,
             copies,
             key: self.key_holder(node),
             exposes_key: backup_dir.exposes_key(node),
             paused: pause::note(backup_dir, node),
-            is_deleted: pause::is_deleted(backup_dir, node),
+            is_deleted,
             published_alarms: self.published_alarms.clone(),
         }
     }
@@ -261,6 +272,11 @@ impl Survey {
             .map(|task| TaskState { record: statuses.finished(&task), task })
             .filter(|it| !it.task.is_of_streams() || it.record != TaskRecord::default())
             .collect()
+    }
+
+    fn has_retired_streams(&self, node: &Node, declared: &[Task]) -> bool {
+        let has_line = declared.iter().any(|it| it.is_of_streams() && it.writers() == STREAM);
+        !has_line && self.backup_dir.0.tree().lookup(node.directory, b"backup").is_err()
     }
 
     fn reviewed_tasks(&self, node: &Node, declared: &[Task]) -> Vec<ReviewedTask> {

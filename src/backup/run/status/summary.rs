@@ -3,10 +3,12 @@
 use super::files::{BackupDir, Node};
 use super::health::Verdict;
 use super::history::parse_time;
+use super::idle_settings::idle_settings;
 use super::pause::DELETED;
 use super::record::{NodeRecord, Survey};
 use super::sheet::StatusSheet;
 use crate::backup::model::stored_text::Rejection;
+use crate::backup_api::backups::Space;
 use crate::cluster::Cluster;
 use crate::tree::Ino;
 use crate::util::escape;
@@ -53,6 +55,7 @@ pub(crate) struct Brief {
     /// The state of each copy of the newest snapshot, by its holder.
     pub copies: BTreeMap<String, String>,
     pub next_due: Option<String>,
+    pub space: Option<Space>,
     /// The reasons for the verdict, the worst first.
     pub reasons: Vec<String>,
 }
@@ -77,6 +80,7 @@ impl Brief {
             last_good_seconds: good.flatten().min().or_else(newest).map(age),
             copies: cells.map(|cell| (cell.holder, cell.state)).collect(),
             next_due: record.report.next_due.values().min().cloned(),
+            space: record.space,
             reasons: reasons.filter(|reason| seen.insert(reason.clone())).collect(),
         }
     }
@@ -112,8 +116,8 @@ pub(crate) fn assess(survey: &Survey, only: Option<&str>) -> Vec<NodeStatus> {
     nodes.into_iter().map(assess_node).collect()
 }
 
-/// Returns the errors in all strategies and `host` files, and the rejected writes, as `PATH, line
-/// N: reason`.
+/// Returns the errors in all strategies and `host` files, the settings without an effect, and the
+/// rejected writes, as `PATH, line N: reason`.
 pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
     let backup_dir = BackupDir::new(cluster);
     let mut faults = BTreeSet::from_iter(backup_dir.rejections().iter().map(describe_rejection));
@@ -128,6 +132,7 @@ pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
     }
 
     faults.extend(backup_dir.nodes().iter().flat_map(|node| errors_in(&backup_dir, node)));
+    faults.extend(idle_settings(&backup_dir, None));
     faults.iter().map(escape::line).collect()
 }
 
@@ -135,7 +140,7 @@ pub fn faults(cluster: Arc<dyn Cluster>) -> BTreeSet<String> {
 pub(crate) fn faults_of(backup_dir: &BackupDir, node: &Node) -> BTreeSet<String> {
     let rejections = backup_dir.rejections_for(node);
     let all = rejections.iter().map(describe_rejection).chain(errors_in(backup_dir, node));
-    all.map(escape::line).collect()
+    all.chain(idle_settings(backup_dir, Some(node))).map(escape::line).collect()
 }
 
 fn errors_in(backup_dir: &BackupDir, node: &Node) -> Vec<String> {

@@ -45,6 +45,8 @@ struct ListReply<T> {
 /// - `runs_truncated`: Whether older snapshots exist. The nodes share 2,000 runs, with 5 to 200
 ///   each.
 /// - `snapshots`: The number of snapshots
+/// - `space`: `null`, or the `stored_bytes` on one replica, and the `waiting_bytes` among them,
+///   which go after the grace period
 /// - `newest`: The run of the newest complete or pending snapshot
 /// - `copies`, `wanted_copies`: That snapshot's row in `keepfs backup matrix`. A copy has `holder`,
 ///   `bucket`, `state` and the day `scrubbed`. The states are those of that command. A copy

@@ -32,6 +32,22 @@ fn a_node_is_deleted_after_its_grace_period() {
     run("replica", "deletion");
 }
 
+/// B20, B47
+#[test]
+fn pruned_data_is_freed_on_request() {
+    if has_programs(&["script"]) {
+        run("replica", "free");
+    }
+}
+
+/// B33
+#[test]
+fn a_source_that_stops_or_fails_is_noticed() {
+    if has_programs(&["faketime", "nc"]) {
+        run("observer", "stopped_sources");
+    }
+}
+
 /// B53
 #[test]
 fn outsiders_displace_and_read_nothing() {

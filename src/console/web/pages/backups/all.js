@@ -71,6 +71,7 @@ function summary({ nodes, lacking_copy: lackingCopy }) {
 
 function nodesCard(rows) {
   const size = ({ newest }) => (newest ? bytes(newest.bytes) : muted('–'));
+  const space = (field) => (node) => (node.space ? bytes(node.space[field]) : muted('–'));
   const next = (node) => upcoming([node]).slice(0, 1).map(dueTime)[0] ?? muted('–');
   const good = (node) => (lastGood(node) ? time(lastGood(node)) : muted('never'));
   const run = (node) => runButton(node);
@@ -80,6 +81,8 @@ function nodesCard(rows) {
     { title: 'Host', class: 'wide-only', cell: (node) => node.host },
     { title: 'Last good', cell: good },
     { title: 'Newest size', class: 'number wide-only', cell: size },
+    { title: 'Stored', class: 'number wide-only', cell: space('stored_bytes') },
+    { title: 'In grace', class: 'number wide-only', cell: space('waiting_bytes') },
     { title: 'Snapshots', class: 'number wide-only', cell: (node) => count(node.snapshots) },
     { title: 'Next run', class: 'number wide-only', cell: next },
     isAdmin() && { title: 'Actions', hideTitle: true, class: 'number wide-only', cell: run },

@@ -35,6 +35,7 @@ function render({ report, page }, params) {
     node?.host && `Runs on host ${node.host}`,
     node?.host_key && 'only its host has the key',
     node?.paused && 'paused',
+    node?.space && `${bytes(node.space.stored_bytes)} stored`,
   ];
   const subtitle = notes.filter(Boolean).join(' · ');
   return [
@@ -42,6 +43,7 @@ function render({ report, page }, params) {
     staleNotice(report.stale ? report : page),
     node && [
       distinctProblems(node).map((problem) => problemNotice(problem, node)),
+      graceNotice(node),
       runningCard(nodes),
       tasksCard(node),
       timelineCard(nodes, params),
@@ -60,6 +62,13 @@ function problemNotice({ kind, detail }, node) {
     h('p', prose(detail ?? 'Administrators see the details.')),
     kind === 'run' && detail && node.running &&
       h('a', { href: earlier }, 'See the cause in the earlier run reports'));
+}
+
+function graceNotice({ name, space }) {
+  const command = h('code', `keepfs backup free ${shellWord(name)}`);
+  return space?.waiting_bytes > 0 && notice('info',
+    h('p', `${bytes(space.waiting_bytes)} wait for the end of the grace period.`,
+      isAdmin() && [' To free that space now, run ', command, ' on a replica.']));
 }
 
 function tasksCard(node) {
