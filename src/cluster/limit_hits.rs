@@ -105,6 +105,12 @@ impl LimitHits {
     }
 }
 
+impl ReachedLimit {
+    pub(crate) fn is_file_size(&self) -> bool {
+        self.limit == FILE_BYTES
+    }
+}
+
 fn value_of(limit: &str, usage: &Usage) -> Option<u64> {
     match limit {
         FILE_BYTES => Some(usage.limits.file_bytes),

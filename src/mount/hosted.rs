@@ -163,6 +163,7 @@ impl HostedMount for MountCore {
 
     fn report(&self, facts: &mut HostFacts) {
         facts.offline_mounts.extend(self.read_lease.offline());
+        facts.is_behind |= self.read_lease.is_behind();
         facts.replaced_subtrees.extend(self.replaced_subtree());
 
         let is_shown = |action: &GuardAction| match action.signal.effect {
@@ -175,6 +176,7 @@ impl HostedMount for MountCore {
         facts.signaled_processes.extend(actions.filter(is_shown).map(|it| it.describe(path_of)));
 
         self.lock_hazards.report(facts);
+        self.oversized.report(facts);
         self.report_drafts(facts);
         self.report_spilled(facts);
     }

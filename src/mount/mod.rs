@@ -85,6 +85,7 @@ mod locks;
 mod open_files;
 mod ops;
 pub mod options;
+mod oversized;
 mod parking;
 mod pending;
 mod read_lease;
@@ -218,6 +219,7 @@ pub(crate) struct MountCore {
     read_lease: read_lease::ReadLease,
     pending: pending::PendingRequests,
     lock_hazards: lock_hazards::LockHazards,
+    oversized: oversized::Oversized,
     /// A resumed session whose locks no handle knows of. It grants nothing, and is closed once it
     /// is confirmed.
     abandoned: Mutex<Option<SessionId>>,
@@ -332,6 +334,7 @@ impl MountCore {
             read_lease: read_lease::ReadLease::new(&*cluster, config),
             pending: pending::PendingRequests::start(threads, Arc::clone(&cluster), in_flight)?,
             lock_hazards: Default::default(),
+            oversized: Default::default(),
             threads: threads.clone(),
             hooks: OnceLock::new(),
             abandoned: Mutex::default(),

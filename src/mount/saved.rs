@@ -173,7 +173,7 @@ impl Mount {
             // Their requests have ended, or are among the `waiters`.
             invalidation: _, read_lease: _, pending: _,
             // The successor has its own.
-            cluster: _, view: _, mountpoint: _, channel: _, threads: _, hooks: _,
+            cluster: _, view: _, mountpoint: _, channel: _, threads: _, hooks: _, oversized: _,
         } = &**core;
 
         let mut commands = commands.save();

@@ -27,6 +27,11 @@ const ROOT_PATIENCE: u64 = 50 * MILLISECOND;
 /// too slow ever to catch up.
 const DOWNLOAD_PATIENCE: u64 = 30;
 
+/// A host is behind once it has needed this long to become current.
+pub(crate) const BEHIND_AFTER: u64 = 10_000 * MILLISECOND;
+/// A download has ended after a gap of this length, and is long after lasting as long.
+const DOWNLOAD_GAP: u64 = 2000 * MILLISECOND;
+
 /// What must be current before a request is answered.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Scope {
@@ -70,9 +75,12 @@ pub(crate) struct LeaseState {
     /// Since when this mount has tried to complete a barrier.
     trying_since: Option<u64>,
     /// When the host last got more of the changes that a barrier waits behind.
-    pub downloaded_at: u64,
+    downloaded_at: u64,
+    downloading_since: u64,
     ticked_at: u64,
     pub is_offline: bool,
+    /// Set after [`BEHIND_AFTER`] of trying, and until a barrier takes less than that.
+    pub is_behind: bool,
 }
 
 impl LeaseState {
@@ -137,7 +145,8 @@ impl LeaseState {
         assert!(started <= self.applied, "a barrier is applied before it is visible");
         self.visible = self.visible.max(started);
         self.is_slow = now >= started + USABLE_READ_LEASE;
-        self.trying_since = (self.sent > self.visible).then_some(now);
+        self.is_behind &= now >= started + BEHIND_AFTER;
+        self.trying_since = (self.sent > self.visible || self.is_behind).then_some(now);
         self.is_offline = false;
 
         if is_lease && started > self.revoked_at {
@@ -152,6 +161,18 @@ impl LeaseState {
 
         // A client fails a barrier after `op_timeout`, which may have begun before the mount did.
         self.is_offline |= self.visible == 0 || failure == Failure::Stopping;
+    }
+
+    /// Returns `true` if the download has become long while the mount was idle. The mount then
+    /// starts a barrier, to learn whether a read would wait.
+    pub fn on_download(&mut self, now: u64) -> bool {
+        if now >= std::mem::replace(&mut self.downloaded_at, now) + DOWNLOAD_GAP {
+            self.downloading_since = now;
+        }
+
+        let starts = now >= self.downloading_since + DOWNLOAD_GAP && self.trying_since.is_none();
+        self.trying_since = self.trying_since.or(starts.then_some(now));
+        starts
     }
 
     pub fn revoke(&mut self, now: u64) {
@@ -173,6 +194,7 @@ impl LeaseState {
         let is_downloading = now < self.downloaded_at + self.offline_after;
         let factor = if is_downloading { DOWNLOAD_PATIENCE } else { 1 };
         self.is_offline |= self.has_tried_for(factor * self.offline_after, now);
+        self.is_behind |= self.has_tried_for(BEHIND_AFTER, now);
     }
 }
 
@@ -235,6 +257,36 @@ mod tests {
         state.on_visible(barrier, now);
         assert_eq!(state.admit(Scope::Tree, barrier.started + 1, now), None);
         assert!(barrier.is_lease && !read(&mut state, now).is_lease);
+    }
+
+    #[test]
+    fn a_mount_that_nobody_reads_is_behind_from_a_late_barrier_to_a_timely_one() {
+        let mut state = leased();
+        let mut now = 10 * START;
+        // Downloads for a time, and returns the barrier that has started.
+        let mut download = |state: &mut LeaseState, time| {
+            let mut barrier = None;
+            for _ in 0..time / TICK {
+                now += TICK;
+                state.on_download(now);
+                state.tick(true, now);
+                barrier = barrier.or(state.next_barrier(None, now));
+            }
+            (barrier, now)
+        };
+        assert_eq!(download(&mut state, DOWNLOAD_GAP).0, None);
+
+        // The time that a barrier takes, and whether the mount is behind before and after its end.
+        for (time, before, after) in [
+            (BEHIND_AFTER - TICK, false, false),
+            (2 * BEHIND_AFTER, true, true),
+            (BEHIND_AFTER / 2, true, false),
+        ] {
+            let (barrier, now) = download(&mut state, time);
+            assert_eq!((state.is_behind, state.is_offline), (before, false));
+            complete(&mut state, barrier.unwrap(), now);
+            assert_eq!(state.is_behind, after);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::support::cluster::{Cluster, quoted};
 use crate::support::mounted::Mounted;
 use crate::support::shell::try_sh;
-use crate::support::{KEEPFS, can_mount};
+use crate::support::{KEEPFS, can_mount, eventually};
 use keepfs::cluster::{Cluster as _, Failure};
 use keepfs::tree::{Command, Create, Name, NewNode};
 use std::time::Duration;
@@ -124,6 +124,43 @@ fn m7_limits_are_reported_and_can_be_raised() {
         1,
         "the warning must be logged at most once a minute: {log}"
     );
+}
+
+/// M7.
+#[test]
+fn a_write_that_is_too_large_is_reported_with_its_file_and_program() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let refuse = |change: &str| {
+        let result = cluster.try_sh(&format!("cd $a; {change}"), TIMEOUT);
+        assert!(result.err.contains("File too large"), "{change}: {result:?}");
+        cluster.sh("jq -r '.problems[].message' $a/.keepfs/status.json")
+    };
+    let logged = |text: &str| cluster.replicas[0].current_log().matches(text).count();
+    cluster.sh("cd $a; mkdir d; setfattr -n user.keepfs.atomic -v 1 d; mkdir -m 700 private");
+    cluster.sh("cd $a; head -c 1M /dev/zero > fits");
+
+    for (change, expected) in [
+        ("head -c 2M /dev/zero | tee dump > /dev/null", "/dump by tee (process "),
+        ("dd if=/dev/zero of=d/new bs=1M count=2", "/d/new by dd ("),
+        ("truncate -s 2M $'two\\nlines'", "/two\\nlines by truncate ("),
+        ("fallocate -l 2M sparse", "/sparse by fallocate ("),
+    ] {
+        let status = refuse(change);
+        assert!(status.contains(expected) && !status.contains("fits"), "{status}");
+        eventually("the log names the file", TIMEOUT, || logged(expected) == 1);
+    }
+
+    let status = refuse("truncate -s 2M private/secret");
+    assert!(status.contains("last refused: inode "), "{status}");
+    assert!(!cluster.sh("cat $a/.keepfs/status*").contains("secret"));
+    eventually("the log names the file", TIMEOUT, || logged("/private/secret by truncate") == 1);
+
+    let status = refuse("truncate -s 2M flood{1..100}");
+    assert!(status.contains("/flood100 by") && status.matches(" by ").count() == 5, "{status}");
+    assert!(logged("refused for its size") <= 2 * 16, "at most two minutes have begun");
 }
 
 /// Submits `command` for `count` names, in concurrent batches. This bypasses the kernel, which

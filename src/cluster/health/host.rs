@@ -2,7 +2,7 @@
 
 use super::replaced_subtrees::ReplacedSubtree;
 use super::unsafe_locks::UnsafeLock;
-use super::unsaved_files::{OpenDraft, UnsavedFile, UnstoredFile};
+use super::unsaved_files::{OpenDraft, OversizedFile, UnsavedFile, UnstoredFile};
 use super::{ClosedListener, OfflineMount, SignaledProcess};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,9 @@ pub(crate) struct HostFacts {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replica_stopped: bool,
     pub offline_mounts: Vec<OfflineMount>,
+    /// Whether this host has long been waiting for changes that the cluster has committed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_subtrees: Vec<ReplacedSubtree>,
     pub signaled_processes: Vec<SignaledProcess>,
@@ -26,6 +29,8 @@ pub(crate) struct HostFacts {
     pub unsaved_files: Vec<UnsavedFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unstored_files: Vec<UnstoredFile>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub oversized_files: Vec<OversizedFile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub open_drafts: Vec<OpenDraft>,
     #[serde(skip_serializing_if = "Option::is_none")]

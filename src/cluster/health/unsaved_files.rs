@@ -25,6 +25,26 @@ impl fmt::Display for UnsavedFile {
     }
 }
 
+/// A file that a process of this host has tried to make larger than the limit.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OversizedFile {
+    pub path: String,
+    /// These two are `None` for a process that the daemon cannot see.
+    pub program: Option<String>,
+    pub pid: Option<u32>,
+    pub uid: u32,
+}
+
+impl fmt::Display for OversizedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let OversizedFile { path, program, pid, uid } = self;
+        match program.as_ref().zip(*pid) {
+            Some((program, pid)) => write!(f, "{path} by {program} (process {pid}, user {uid})"),
+            None => write!(f, "{path} by a process of user {uid}"),
+        }
+    }
+}
+
 /// A large file in a backup node's directory that was not renamed onto `backup`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UnstoredFile {

@@ -187,7 +187,14 @@ impl HealthSource for Findings {
 
         let is_own_mount_lost = self.lost_mount().is_some();
         let refused_backups = self.agent_refusal.lock().clone();
-        HostFacts { closed_listener, refused_backups, is_own_mount_lost, ..HostFacts::default() }
+        let is_behind = self.reports.lock().get(&self.name).is_some_and(|it| it.faults.is_behind());
+        HostFacts {
+            closed_listener,
+            refused_backups,
+            is_own_mount_lost,
+            is_behind,
+            ..HostFacts::default()
+        }
     }
 
     fn health(&self) -> Health {

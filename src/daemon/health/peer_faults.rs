@@ -4,6 +4,7 @@
 //! a moment to connect and to catch up.
 
 use crate::cluster::health::{BlockedLink, Health};
+use crate::cluster::read_lease::BEHIND_AFTER;
 use crate::tree::Zxid;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ pub(super) struct PeerFaults {
     stuck: u32,
     /// The reports of the last [`SPEED_PERIOD`], and one before them.
     positions: VecDeque<Position>,
-    is_slow: bool,
+    slow_since: Option<Instant>,
 }
 
 /// How far a replica was at one time.
@@ -66,7 +67,13 @@ impl PeerFaults {
         let is_far = left > done * limit.div_duration_f64(now.at - then.at);
 
         // Entries differ in size, so one good period proves nothing.
-        self.is_slow = is_behind && (is_far || self.is_slow);
+        self.slow_since = self.slow_since.or(is_far.then_some(now.at)).filter(|_| is_behind);
+    }
+
+    /// Returns whether the replica has been slow for longer than a burst or an election explains.
+    pub fn is_behind(&self) -> bool {
+        let period = self.slow_since.zip(self.positions.back());
+        period.is_some_and(|(since, last)| last.at >= since + Duration::from_nanos(BEHIND_AFTER))
     }
 
     pub fn report(&self, member: &str, health: &mut Health) {
@@ -74,7 +81,7 @@ impl PeerFaults {
 
         health.blocked_links.extend(lasting.map(|(link, _)| link.clone()));
         health.stuck_replicas.extend((self.stuck >= REPORTS_MIN).then(|| member.to_owned()));
-        health.slow_replicas.extend(self.is_slow.then(|| member.to_owned()));
+        health.slow_replicas.extend(self.slow_since.map(|_| member.to_owned()));
     }
 }
 
@@ -108,9 +115,23 @@ mod tests {
             let at = start + Duration::from_secs(second as u64);
             let position = Position { at, applied: applied[second], newest: newest[second] };
             faults.note_position(position, Duration::from_secs(5));
-            if faults.is_slow { '!' } else { '.' }
+            if faults.slow_since.is_some() { '!' } else { '.' }
         };
         (0..6).map(verdict).collect()
+    }
+
+    #[test]
+    fn a_replica_is_behind_once_it_has_been_slow_for_ten_seconds() {
+        let start = Instant::now();
+        let mut faults = PeerFaults::default();
+
+        let verdict = |second| {
+            let at = start + Duration::from_secs(second);
+            let applied = if second < 15 { second } else { 99 };
+            faults.note_position(Position { at, applied, newest: 99 }, Duration::from_secs(5));
+            if faults.is_behind() { '!' } else { '.' }
+        };
+        assert_eq!(String::from_iter((0..17).map(verdict)), "............!!!..");
     }
 
     #[test]

@@ -333,7 +333,7 @@ impl Draft {
         self.progress.lock().content.clone()
     }
 
-    pub(super) fn paths(&self, tree: &Tree) -> Paths {
+    pub(in crate::mount) fn paths(&self, tree: &Tree) -> Paths {
         Paths::of(tree, self.handle.ino, self.progress.lock().place.as_ref())
     }
 }

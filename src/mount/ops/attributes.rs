@@ -9,6 +9,7 @@ use crate::mount::history::is_history_inode;
 use crate::mount::is_virtual;
 use crate::mount::kernel::attr::{self, TTL_NONE};
 use crate::mount::kernel::errno;
+use crate::mount::oversized::TOO_BIG;
 use crate::mount::{Caller, Mount, control};
 use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SET_ID, SessionId, SetAttributes};
@@ -156,6 +157,7 @@ impl Mount {
         let handle = fh.and_then(|fh| self.core.handles.get(fh));
         if self.spool.refuses(caller, ino, handle.as_deref(), size) {
             self.spool.note_cut(ino);
+            self.core.note_if_oversized(caller, ino, TOO_BIG);
             return reply.error(Errno::EFBIG);
         }
 
@@ -342,7 +344,10 @@ impl Mount {
                 mount.reply_attributes(ino, reply);
             }
             Err(Failure::Refused(Refusal::Stale)) => mount.setattr_unlinked(ino, &set, reply),
-            Err(failure) => reply.error(errno::of_failure(failure)),
+            Err(failure) => {
+                mount.core.note_if_oversized(caller, ino, failure);
+                reply.error(errno::of_failure(failure));
+            }
         };
         let submit = move |mount: &Arc<Mount>, ready| match ready {
             Ok(session) => {

@@ -171,12 +171,20 @@ impl ReadLease {
         self.inner.lock().state.is_offline.then(|| self.when_offline.clone())
     }
 
+    /// Returns whether reads wait long, although the mount is not offline.
+    pub fn is_behind(&self) -> bool {
+        let state = &self.inner.lock().state;
+        state.is_behind && !state.is_offline
+    }
+
     pub fn revoke(&self) {
         self.inner.lock().state.revoke(clock::now());
     }
 
     pub fn note_download(&self) {
-        self.inner.lock().state.downloaded_at = clock::now();
+        if self.inner.lock().state.on_download(clock::now()) {
+            self.wake();
+        }
     }
 
     /// Leaves the waiting requests unanswered, if `is_idle` and no answer is about to come.

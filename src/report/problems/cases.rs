@@ -9,6 +9,7 @@ const TABLE: &str = r#"
 no_quorum        status,doctor,readyz,writes quorum false
 not_serving      doctor,readyz,writes session null
 not_serving      doctor,readyz,writes commit 20000
+not_serving      doctor,readyz,writes is_behind true
 own_disk_stalled status,doctor,readyz,margin stalled_disks [{"member":"a","data":"/d","seconds":3}]
 own_mount_lost   doctor,readyz        lost_mounts [{"host":"a","path":"/k"}]
 offline          doctor,readyz        offline_mounts [{"path":"/k","fails_reads":true}]

@@ -252,6 +252,9 @@ pub(crate) fn of_writes(status: &Status) -> Option<Problem> {
         Some(no_quorum(status))
     } else if lag > LAG_MAX {
         Some(not_serving(format!("catching up: {lag} log entries behind")))
+    } else if status.host.is_behind {
+        let message = "catching up: this host is behind the cluster, and its reads and writes wait";
+        Some(Kind::NotServing.problem(message, "if this lasts, check this host's link and disk"))
     } else {
         status.session.is_none().then(|| not_serving("this host has no session with the cluster"))
     }
@@ -460,8 +463,14 @@ fn add_limits(found: &mut Vec<Problem>, status: &Status) {
     }
 
     for reached in status.reached.iter().filter(|it| !it.harmless) {
+        let mut message = reached.to_string();
+        let files = Vec::from_iter(status.host.oversized_files.iter().map(ToString::to_string));
+        if reached.is_file_size() && !files.is_empty() {
+            message += &format!("; last refused: {}", files.join(", "));
+        }
+
         found.push(Kind::LimitReached.problem(
-            reached,
+            message,
             "check the program whose change was refused; this warning ends after an hour, or when \
              the tree's own limit is raised",
         ));

@@ -6,6 +6,7 @@ use crate::limits::DRAFT_BYTES_MAX;
 use crate::mount::drafts::{Draft, Edit, Progress};
 use crate::mount::handles::{Handle, Truncation};
 use crate::mount::kernel::errno;
+use crate::mount::oversized::TOO_BIG;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount};
 use crate::procfs::processes::process_of;
@@ -121,6 +122,10 @@ impl Mount {
                 Ok(Reply::Written { offset: headroom, .. }) => draft.allow(&need, headroom),
                 Ok(_) => {}
                 Err(failure) => {
+                    if failure == TOO_BIG {
+                        let paths = draft.paths(&mount.core.cluster.tree());
+                        mount.core.note_oversized(caller, paths);
+                    }
                     mount.core.lose(&draft, errno::of_failure(failure), &explain(failure));
                     return done(mount, Err(errno::of_failure(failure)));
                 }

@@ -9,6 +9,7 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::kernel::errno;
 use crate::mount::kernel::write_reply::WriteReply;
+use crate::mount::oversized::TOO_BIG;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount, MountCore, reply_empty};
 use crate::tree::{AllocateMode, Command, Ino, Reply, SessionId, Write, WritePosition};
@@ -81,6 +82,7 @@ impl Mount {
                 if self.spool.refuses(caller, ino, Some(&handle), end) =>
             {
                 self.spool.note_cut(ino);
+                self.core.note_if_oversized(caller, ino, TOO_BIG);
                 self.fail_write(&handle, Errno::EFBIG, reply);
             }
             HandleKind::File if self.spool.takes(ino, end) => {
@@ -289,6 +291,7 @@ impl Mount {
                 if let Some(truncation) = truncation {
                     mount.core.handles.restore_truncation(ino, truncation);
                 }
+                mount.core.note_if_oversized(caller, ino, failure);
                 mount.fail_write(&handle, errno::of_failure(failure), reply);
             }
         };
@@ -369,7 +372,7 @@ impl Mount {
 
         let allocate = Command::Allocate { ino, offset, length, how };
         let settled = move |mount: &Arc<Mount>, settled| match settled {
-            Ok(session) => mount.allocate(caller, session, allocate, reply),
+            Ok(session) => mount.allocate(caller, session, ino, allocate, reply),
             Err(failure) => reply.error(errno::of_failure(failure)),
         };
         let lost = self.set_id_cleared_by_write(caller, ino);
@@ -383,22 +386,25 @@ impl Mount {
         self: &Arc<Self>,
         caller: Caller,
         session: Option<SessionId>,
+        ino: Ino,
         command: Command,
         reply: ReplyEmpty,
     ) {
         let zeroed = match command {
             Command::Allocate {
-                ino,
                 offset,
                 length,
                 how: AllocateMode::PunchHole | AllocateMode::ZeroRange { .. },
-            } => Some((ino, offset, offset.saturating_add(length))),
+                ..
+            } => Some((offset, offset.saturating_add(length))),
             _ => None,
         };
         let writer = Writer { issuer: None, stays_open: true };
         self.core.submit_for(self, caller, writer, session, command, move |mount, answer| {
-            if let (Ok(_), Some((ino, from, to))) = (&answer, zeroed) {
-                mount.core.cache.mapped.zeroed(ino, from, to);
+            match (&answer, zeroed) {
+                (Ok(_), Some((from, to))) => mount.core.cache.mapped.zeroed(ino, from, to),
+                (Ok(_), None) => {}
+                (Err(failure), _) => mount.core.note_if_oversized(caller, ino, *failure),
             }
             reply_empty(reply, answer.map_err(errno::of_failure));
         });
