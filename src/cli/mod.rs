@@ -35,6 +35,7 @@ mod jobs;
 mod refused_mount;
 mod role;
 mod server;
+mod time_limit;
 mod tree;
 
 use crate::daemon::signals;

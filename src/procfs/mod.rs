@@ -170,6 +170,11 @@ pub fn this_thread() -> u32 {
     link.file_name().and_then(|id| id.to_str()?.parse().ok()).unwrap_or(0)
 }
 
+/// Returns whether the ids in `/proc` are those of this process's pid namespace.
+pub(crate) fn is_of_this_namespace() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|id| id.as_os_str() == &*std::process::id().to_string())
+}
+
 /// A process identity that is safe against pid reuse: the pid and the inode number of its `/proc`
 /// directory.
 ///

@@ -29,7 +29,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::thread::{self, Builder, JoinHandle, Scope};
+use std::thread::{self, Builder, JoinHandle, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 /// How long a stop waits for cooperative threads. Longer than a dial, or the kill of a command.
@@ -339,12 +339,22 @@ pub fn spawn_scoped<'scope>(
     name: &str,
     run: impl FnOnce() + Send + 'scope,
 ) -> Result<(), SpawnError> {
+    spawn_joinable(scope, name, run).map(drop)
+}
+
+/// Like [`spawn_scoped`]. A scope waits only for `run`, but a join for the thread's exit, which a
+/// process must await before it forks.
+pub(crate) fn spawn_joinable<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    name: &str,
+    run: impl FnOnce() + Send + 'scope,
+) -> Result<ScopedJoinHandle<'scope, ()>, SpawnError> {
     let group = current_group();
     let run: Work<'scope> = Box::new(move || {
         group.iter().for_each(Spawner::adopt_children);
         run();
     });
-    Builder::new().name(name.into()).spawn_scoped(scope, run).map(drop).map_err(SpawnError)
+    Builder::new().name(name.into()).spawn_scoped(scope, run).map_err(SpawnError)
 }
 
 /// Runs two functions at the same time, or one after the other if no thread can be started.

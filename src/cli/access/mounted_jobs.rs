@@ -54,7 +54,8 @@ impl JobAccess for Mounts {
         let path = find_mount::absolute(path)?;
         let mount = containing_mount(&path)?;
         let is_ticket = path.parent().is_some_and(role::has_tickets);
-        if !is_ticket && fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
+        let existing = if is_ticket { None } else { fs::metadata(&path).ok() };
+        if existing.as_ref().is_some_and(|found| !found.is_file()) {
             return Err(Error::Other(format!(
                 "{} is a directory, pipe or device, whose locks are local to this host; lock a \
                  regular file",
@@ -71,11 +72,14 @@ impl JobAccess for Mounts {
 
         let mode = mode.unwrap_or(0o666);
         let open = |flags| File::options().read(true).custom_flags(flags).mode(mode).open(&path);
+        // O_CREAT can wait for the directory, which any slow change in it keeps locked.
+        let opened = existing.and_then(|_| open(0).ok());
         // With `fs.protected_regular`, O_CREAT fails on another user's file in a sticky directory.
-        let file = open(libc::O_CREAT).or_else(|error| match error.kind() {
-            ErrorKind::PermissionDenied if !is_ticket => open(0).map_err(|_| error),
-            _ => Err(error),
-        });
+        let file =
+            opened.map_or_else(|| open(libc::O_CREAT), Ok).or_else(|error| match error.kind() {
+                ErrorKind::PermissionDenied if !is_ticket => open(0).map_err(|_| error),
+                _ => Err(error),
+            });
         let file = Arc::new(file.map_err(Error::file("open", &path))?);
 
         let metadata =

@@ -6,6 +6,8 @@ use crate::cli::access::watch::{EntryState, Resolution, WatchSource, is_unreacha
 use crate::cli::at;
 use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::{BUSY, UNAVAILABLE};
+use crate::cli::print_error;
+use crate::cli::time_limit::TimeLimit;
 use crate::error::Error;
 use crate::node::CLAIMED;
 use std::ffi::{OsStr, OsString};
@@ -70,43 +72,92 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 }
 
 fn wait(mut args: Args) -> Result<u8, Error> {
-    args.path = args.site.resolve(&args.path)?;
+    let limit = TimeLimit::new(args.timeout);
     let deadline = args.timeout.map(|timeout| Instant::now() + timeout);
-    let mut source = args.site.tree().watch(&args.path)?;
-    let mut initial = None;
-    let mut unfinished = Unfinished::default();
+
+    args.try_lookups(limit, || args.site.resolve(&args.path).ok());
+    args.path = limit.enforce(&give_up, || args.site.resolve(&args.path))?;
+    let mut source = limit.enforce(&give_up, || args.site.tree().watch(&args.path))?;
+
+    let code = wait_on(&mut *source, &args, limit, deadline)
+        .unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));
+    limit.enforce(&|| code, || drop(source));
+    Ok(code)
+}
+
+fn give_up() -> u8 {
+    print_error("the cluster does not answer in time; `keepfs status` says why");
+    BUSY
+}
+
+fn wait_on(
+    source: &mut dyn WatchSource,
+    args: &Args,
+    limit: TimeLimit,
+    deadline: Option<Instant>,
+) -> Result<u8, Error> {
+    let mut progress = Progress::default();
     let is_overdue = || deadline.is_some_and(|at| at <= Instant::now());
 
     loop {
-        let lookup = match source.resolve()? {
-            Resolution::At(place) => Some(Some(place)),
-            Resolution::Missing => Some(None),
-            Resolution::Unavailable => None,
-        };
-        if let Some(resolved) = lookup {
-            let mut candidate = initial;
-            let satisfied = args.wanted.holds(&*source, resolved.as_deref(), &mut candidate);
-            let satisfied = satisfied.map_err(Error::file("read", &args.path))?;
-            // Discard the result if the mount disappeared: it may describe the underlying
-            // directory.
-            if source.is_stable() {
-                initial = candidate;
-                let is_open = || resolved.is_some_and(|it| source.is_being_written(&it));
-                if !satisfied {
-                    unfinished.forget(&args.path);
-                } else if is_overdue()
-                    || !is_open()
-                    || !unfinished.holds_back(&args.path, OPEN_FILE_DELAY)
-                {
-                    return Ok(0);
-                }
-            }
+        let is_last = is_overdue();
+        if limit.enforce(&give_up, || progress.look(source, args, &is_overdue))? {
+            return Ok(0);
         }
 
-        let next_look = unfinished.next_look().filter(|_| !is_overdue());
-        if source.wait(next_look.or(deadline)).is_empty() && next_look.is_none() {
+        let next_look = progress.unfinished.next_look().filter(|_| !is_overdue());
+        if is_last || source.wait(next_look.or(deadline)).is_empty() && next_look.is_none() {
             return Ok(BUSY);
         }
+        args.try_lookups(limit, || Some(args.path.clone()));
+    }
+}
+
+impl Args {
+    fn try_lookups(&self, limit: TimeLimit, path: impl FnOnce() -> Option<PathBuf>) {
+        if !self.site.is_remote() {
+            limit.try_lookups(&give_up, || drop(path().map(std::fs::metadata)));
+        }
+    }
+}
+
+/// What the earlier looks at the path have found.
+#[derive(Default)]
+struct Progress {
+    initial: Option<PathState>,
+    unfinished: Unfinished,
+}
+
+impl Progress {
+    /// Looks at the path, and returns whether the wait has succeeded.
+    fn look(
+        &mut self,
+        source: &mut dyn WatchSource,
+        args: &Args,
+        is_overdue: &dyn Fn() -> bool,
+    ) -> Result<bool, Error> {
+        let resolved = match source.resolve()? {
+            Resolution::At(place) => Some(place),
+            Resolution::Missing => None,
+            Resolution::Unavailable => return Ok(false),
+        };
+
+        let mut candidate = self.initial;
+        let satisfied = args.wanted.holds(source, resolved.as_deref(), &mut candidate);
+        let satisfied = satisfied.map_err(Error::file("read", &args.path))?;
+        // Discard the result if the mount disappeared: it may describe the underlying directory.
+        if !source.is_stable() {
+            return Ok(false);
+        }
+
+        self.initial = candidate;
+        if !satisfied {
+            self.unfinished.forget(&args.path);
+            return Ok(false);
+        }
+
+        let is_open = || resolved.is_some_and(|it| source.is_being_written(&it));
+        Ok(is_overdue() || !is_open() || !self.unfinished.holds_back(&args.path, OPEN_FILE_DELAY))
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::runner::{LockRequest, Lockable, Ownership};
 use crate::cli::access::TargetArgs;
+use crate::cli::time_limit::TimeLimit;
 use crate::error::Error;
 use std::path::Path;
 
@@ -29,7 +30,8 @@ pub fn request(
         shared: false,
         ownership,
         directory,
-        timeout: None,
+        waits: true,
+        limit: TimeLimit::Unlimited,
         access,
     })
 }

@@ -9,6 +9,7 @@ use super::runner::{
 use crate::cli::access::{Attribute, JobAccess, TargetArgs};
 use crate::cli::at;
 use crate::cli::print_error;
+use crate::cli::time_limit::TimeLimit;
 use crate::config;
 use crate::error::Error;
 use crate::limits::SLOTS_MAX;
@@ -16,10 +17,9 @@ use crate::util::units;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Lower bound on the remaining `-w` time. Zero would mean "do not wait", and such a request has no
-/// deadline for its reply.
+/// Lower bound on the time for connecting. A socket takes no timeout of zero.
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Run a command while holding a cluster-wide lock.
@@ -117,18 +117,20 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 }
 
 fn run_locked(args: &Args) -> Result<u8, Error> {
+    let limit = TimeLimit::new(args.timeout.or(args.nonblock.then_some(Duration::ZERO)));
+    let give_up = || runner::report_no_answer(&args.path, None);
+
     let is_duration = args.path.to_str().is_some_and(|word| seconds(word).is_ok());
     let is_inside = || args.site.resolve(&args.path).and_then(|it| args.site.check_inside(&it));
-    if args.lease.pause && is_duration && is_inside().is_err() {
+    if args.lease.pause && is_duration && limit.enforce(&give_up, is_inside).is_err() {
         let path = args.path.display();
         return Err(Error::Other(format!(
             "{path} is not in a keepfs mount; --pause takes no value"
         )));
     }
 
-    let began = Instant::now();
     let signals = InheritedSignals::of_job();
-    let attempt = || attempt(args.clone(), began, signals);
+    let attempt = || attempt(args, limit, signals);
     let outcome = match args.wait_online {
         true => Online::new(&args.site, &args.path, args.timeout).run(attempt)?,
         false => attempt()?,
@@ -144,13 +146,25 @@ fn run_locked(args: &Args) -> Result<u8, Error> {
     })
 }
 
-fn attempt(mut args: Args, began: Instant, signals: InheritedSignals) -> Result<JobOutcome, Error> {
-    args.path = args.site.resolve(&args.path)?;
-    for path in &mut args.any_of {
-        *path = args.site.resolve(path)?;
+fn attempt(given: &Args, limit: TimeLimit, signals: InheritedSignals) -> Result<JobOutcome, Error> {
+    let give_up = || runner::report_no_answer(&given.path, None);
+    if !given.site.is_remote() {
+        limit.try_lookups(&give_up, || given.look_up());
     }
 
-    let request = args.lock_request(began)?;
+    let args = limit.enforce(&give_up, || given.resolved())?;
+    let connect_timeout = limit.left().map(|left| left.max(MIN_TIMEOUT));
+    let access = args.site.to_lock(&args.given_paths(), connect_timeout)?;
+    let request = LockRequest {
+        paths: limit.enforce(&give_up, || args.paths(&*access))?,
+        shared: args.shared,
+        ownership: Ownership::Any,
+        directory: None,
+        waits: !args.nonblock && args.timeout != Some(Duration::ZERO),
+        limit,
+        access,
+    };
+
     let leftovers = match args.close {
         true => |_| Leftovers::ReleaseLock,
         false => |_| Leftovers::KeepLock,
@@ -167,30 +181,30 @@ fn attempt(mut args: Args, began: Instant, signals: InheritedSignals) -> Result<
 
     let outcome = runner::run(&request, &task, &mut ())?;
     if outcome == JobOutcome::Busy {
-        print_error(busy_message(&args.given_paths(), &*request.access));
+        let paths = args.given_paths();
+        let report = |holder| {
+            print_error(busy_message(&paths, holder));
+            args.conflict_exit_code
+        };
+        let holder = || paths.iter().find_map(|it| request.access.attribute(it, Attribute::Holder));
+        report(limit.enforce(&|| report(None), holder));
     }
     Ok(outcome)
 }
 
 impl Args {
-    /// Builds the lock request. Time spent connecting to the cluster counts against the timeout.
-    fn lock_request(&self, began: Instant) -> Result<LockRequest, Error> {
-        let connect_timeout = self.timeout.map(|it| it.max(runner::TRY_LOCK_TIMEOUT));
-        let access = self.site.to_lock(&self.given_paths(), connect_timeout)?;
-        let paths = self.paths(&*access)?;
+    /// Returns these arguments with the paths that they stand for.
+    fn resolved(&self) -> Result<Args, Error> {
+        let path = self.site.resolve(&self.path)?;
+        let any_of = self.any_of.iter().map(|it| self.site.resolve(it));
+        Ok(Args { path, any_of: any_of.collect::<Result<_, _>>()?, ..self.clone() })
+    }
 
-        let remaining = self
-            .timeout
-            .map(|timeout| timeout.saturating_sub(began.elapsed()).max(timeout.min(MIN_TIMEOUT)));
-        let timeout = if self.nonblock { Some(Duration::ZERO) } else { remaining };
-        Ok(LockRequest {
-            paths,
-            shared: self.shared,
-            ownership: Ownership::Any,
-            directory: None,
-            timeout,
-            access,
-        })
+    /// Looks up each path, and a ticket in it if it is a directory.
+    fn look_up(&self) {
+        for path in self.resolved().iter().flat_map(Args::given_paths) {
+            let _ = path.join(ticket_name()).symlink_metadata();
+        }
     }
 
     /// Returns the paths given on the command line.
@@ -206,7 +220,7 @@ impl Args {
         }
 
         let has_tickets = |path: &Path| access.attribute(path, Attribute::Slots).is_some();
-        let ticket = format!("{}.{}", config::host_name(), std::process::id());
+        let ticket = ticket_name();
         let locked = |path: PathBuf| match has_tickets(&path) {
             true => path.join(&ticket),
             false => path,
@@ -224,6 +238,10 @@ impl Args {
             None => self.argv.clone(),
         }
     }
+}
+
+fn ticket_name() -> String {
+    format!("{}.{}", config::host_name(), std::process::id())
 }
 
 /// Returns the command that runs `line` in the user's shell.
@@ -249,10 +267,9 @@ pub fn lost_message(path: &Path, loss: LockLoss, started: bool) -> String {
     format!("the lock on {} was {cause}; the command {command}", path.display())
 }
 
-/// Returns the message for a busy lock. It names a current holder if one can be found.
-fn busy_message(paths: &[PathBuf], access: &dyn JobAccess) -> String {
-    let holder = |path: &PathBuf| access.attribute(path, Attribute::Holder);
-    let who = paths.iter().find_map(holder).map_or(String::new(), |who| format!(" by {who}"));
+/// Returns the message for a busy lock.
+fn busy_message(paths: &[PathBuf], holder: Option<String>) -> String {
+    let who = holder.map_or(String::new(), |who| format!(" by {who}"));
     let path = paths[0].display();
     match paths.len() {
         1 => format!("{path} is locked{who}; `keepfs locks` shows the queue"),

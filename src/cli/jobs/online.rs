@@ -4,6 +4,7 @@ use super::runner::JobOutcome;
 use super::runner::exit_code::UNAVAILABLE;
 use crate::admin::find_mount;
 use crate::cli::access::TargetArgs;
+use crate::cli::time_limit::{ALLOWANCE, TimeLimit};
 use crate::cli::{print_error, refused_mount};
 use crate::error::Error;
 use crate::mount::seal;
@@ -22,19 +23,23 @@ pub struct Online<'a> {
     /// The state directory of the observer that serves the mount.
     observer_state: Option<PathBuf>,
     deadline: Option<Instant>,
+    limit: TimeLimit,
 }
 
 impl<'a> Online<'a> {
     pub fn new(site: &'a TargetArgs, path: &Path, timeout: Option<Duration>) -> Online<'a> {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
+        let limit = TimeLimit::new(timeout);
+
         // Resolving a path inside a mount would wait for the cluster.
         let inside =
             std::path::absolute(path).ok().filter(|it| find_mount::containing(it).is_some());
-        let path = inside.or_else(|| find_mount::resolved(path).ok()).unwrap_or(path.to_owned());
+        let resolve = || limit.enforce(&give_up, || find_mount::resolved(path)).ok();
+        let path = inside.or_else(resolve).unwrap_or(path.to_owned());
         let mount = find_mount::containing(&path).filter(|_| !site.is_remote());
-        let observer_state = mount.and_then(|mount| refused_mount::state_of(&mount));
+        let observer_state = limit.enforce(&give_up, || refused_mount::state_of(&mount?));
 
-        Online { site, path, observer_state, deadline }
+        Online { site, path, observer_state, deadline, limit }
     }
 
     /// Makes attempts until one starts the command, or fails for another cause than an outage.
@@ -69,7 +74,7 @@ impl<'a> Online<'a> {
     pub fn wait(&self) -> Result<bool, Error> {
         let mut has_waited = false;
 
-        while let Some(outage) = self.outage()? {
+        while let Some(outage) = self.limit.enforce(&give_up, || self.outage())? {
             if self.is_late() {
                 return Err(Error::Other(format!("the cluster is not back in time: {outage}")));
             }
@@ -91,9 +96,7 @@ impl<'a> Online<'a> {
     fn outage(&self) -> Result<Option<Error>, Error> {
         if self.site.is_remote() {
             let left = self.deadline.map(|it| it.saturating_duration_since(Instant::now()));
-            return self
-                .site
-                .connection_error(left.map(|it| it.max(super::runner::TRY_LOCK_TIMEOUT)));
+            return self.site.connection_error(left.map(|it| it.max(ALLOWANCE)));
         }
         self.observer_state.iter().try_for_each(|state| refused_mount::check(state))?;
 
@@ -127,6 +130,11 @@ impl<'a> Online<'a> {
             Err(error) => Some(error),
         })
     }
+}
+
+fn give_up() -> u8 {
+    print_error("the cluster is not back in time: it does not answer");
+    UNAVAILABLE
 }
 
 /// Returns whether `mount` is a dead bind mount of a directory that hides a newer mount.

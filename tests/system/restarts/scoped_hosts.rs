@@ -15,6 +15,12 @@ fn a_lease_never_waits_behind_a_download() {
     run("replica", "downloads");
 }
 
+/// C7, J16.
+#[test]
+fn time_limits_and_readiness_hold_on_slow_hosts() {
+    run_on(&["replica"], "time_limits", &|| "KEEPFS_SESSION_TIMEOUT=60s".into());
+}
+
 /// C6.
 #[test]
 fn a_slow_replica_is_left_only_for_one_that_answers() {

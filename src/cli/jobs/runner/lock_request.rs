@@ -1,13 +1,16 @@
 //! Acquires a job's lock: that of one file, or of whichever of several becomes free first.
 
+use super::exit_code::UNAVAILABLE;
 use super::lock_file::{Lockable, Ownership};
 use crate::cli::access::JobAccess;
+use crate::cli::print_error;
+use crate::cli::time_limit::TimeLimit;
 use crate::daemon::signals;
 use crate::error::Error;
 use nix::unistd::{ForkResult, fork};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait, waitpid};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +25,10 @@ pub struct LockRequest {
     pub ownership: Ownership,
     /// The directory of named jobs. It is created before each attempt, in case it was removed.
     pub directory: Option<PathBuf>,
-    /// How long to wait for the lock. `None` waits forever, and zero does not queue.
-    pub timeout: Option<Duration>,
+    /// Whether to queue for a lock that is held.
+    pub waits: bool,
+    /// The limit on everything before the command starts.
+    pub limit: TimeLimit,
     pub access: Arc<dyn JobAccess>,
 }
 
@@ -34,6 +39,15 @@ pub enum AcquireError {
     Busy,
     /// The request failed with this errno.
     Failed(Errno),
+}
+
+/// Says that the time for locking `path` is up without an answer, and returns the exit code.
+pub fn report_no_answer(path: &Path, status_hint: Option<String>) -> u8 {
+    let path = path.display();
+    let hint = status_hint.as_deref().unwrap_or("`keepfs status`");
+
+    print_error(format_args!("cannot lock {path}: the cluster does not answer; {hint} says why"));
+    UNAVAILABLE
 }
 
 impl LockRequest {
@@ -49,7 +63,7 @@ impl LockRequest {
     ///
     /// The caller must be single-threaded, because this function may fork.
     pub fn acquire(&self, files: &[Lockable], on_queued: &dyn Fn()) -> Result<usize, AcquireError> {
-        let waits = self.timeout != Some(Duration::ZERO);
+        let waits = self.waits;
         // Try without blocking first, so that a free lock is acquired even if the timeout is
         // shorter than a round trip. It also reports an outage, which a blocking call waits out.
         if !(waits && files[0].is_ticket()) || files.len() > 1 {

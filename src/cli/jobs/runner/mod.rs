@@ -45,10 +45,10 @@ mod watchdog;
 pub(crate) use foreground::{CommandEnd, Foreground};
 pub use grant::{LockLoss, now};
 pub use lock_file::{Lockable, Ownership};
-pub use lock_request::LockRequest;
+pub use lock_request::{LockRequest, report_no_answer};
 pub use signals::InheritedSignals;
 pub use task::{JobHooks, LeaseArgs, Leftovers, Task};
-pub use watchdog::{JobOutcome, TRY_LOCK_TIMEOUT};
+pub use watchdog::JobOutcome;
 
 use crate::error::Error;
 

@@ -105,7 +105,7 @@ impl Signals {
     /// Starts the witness. Call this before the command starts.
     pub fn start_witness(&mut self) {
         // The `/proc` of another pid namespace would describe other processes.
-        self.witness = (procfs::this_thread() == std::process::id()).then(Witness::start).flatten();
+        self.witness = procfs::is_of_this_namespace().then(Witness::start).flatten();
     }
 
     pub fn stop_witness(&mut self) {

@@ -64,7 +64,7 @@ pub fn wait(
         if !still_runs && !must_wait() {
             return Ok(None);
         }
-        if request.timeout == Some(Duration::ZERO) {
+        if !request.waits {
             return Ok(Some(Report::Busy));
         }
         Report::Queued.send(watchdog);

@@ -5,15 +5,16 @@
 
 use super::cgroup::Cgroup;
 use super::descendants::{Descendants, Reaped};
-use super::exit_code::{LOST, UNAVAILABLE};
+use super::exit_code::LOST;
 use super::grant::LockLoss;
 use super::ipc::{Order, Report, SignalScope};
 use super::lock_file::Lockable;
-use super::lock_request::LockRequest;
+use super::lock_request::{LockRequest, report_no_answer};
 use super::signals::{InheritedSignals, Signals};
 use super::supervisor::Supervisor;
 use super::task::{JobHooks, Task};
 use crate::cli::print_error;
+use crate::cli::time_limit::{TimeLimit, Timer};
 use crate::error::Error;
 use crate::procfs::{self, processes};
 use nix::sys::signal::{Signal, raise};
@@ -23,16 +24,13 @@ use rustix::process::{Pid, WaitOptions, getpid, kill_process, waitpid};
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The interval between two rounds of SIGKILL.
 const KILL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between two checks of the supervisor. A killed supervisor may never close its
 /// socket, because closing the lock file can block on a paused daemon.
 const SUPERVISOR_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The extra time allowed for learning whether the lock is free, so that a free lock is acquired
-/// however short the timeout is.
-pub const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for a killed supervisor to leave the lock's queue. It cannot do so while the
 /// daemon is paused.
 const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,10 +60,10 @@ pub fn run(
     task: &Task,
     hooks: &mut dyn JobHooks,
 ) -> Result<JobOutcome, Error> {
-    let deadline = request.timeout.filter(|timeout| !timeout.is_zero());
-    let deadline = deadline.map(|timeout| Instant::now() + timeout + TRY_LOCK_TIMEOUT);
+    let limit = request.limit;
+    let give_up = || report_no_answer(&request.paths[0], None);
     loop {
-        let files = request.open()?;
+        let files = limit.enforce(&give_up, || request.open())?;
         let signals = Signals::block().map_err(setup_error)?;
         let cgroup = Cgroup::choose();
         let descendants = Descendants::adopt(cgroup.clone())?;
@@ -92,7 +90,7 @@ pub fn run(
             signals,
             inherited,
             files,
-            deadline,
+            limit,
             descendants,
             last_signal,
         };
@@ -124,8 +122,8 @@ struct Watchdog {
     signals: Signals,
     inherited: InheritedSignals,
     files: Vec<Lockable>,
-    /// The deadline for acquiring the lock.
-    deadline: Option<Instant>,
+    /// The limit on acquiring the lock.
+    limit: TimeLimit,
     descendants: Descendants,
     /// The last signal forwarded to the command.
     last_signal: Option<Signal>,
@@ -136,17 +134,16 @@ impl Watchdog {
     /// the caller must try again.
     fn run(mut self, hooks: &mut dyn JobHooks) -> Option<JobOutcome> {
         let (mut granted, mut is_queued, mut is_started) = (None, false, false);
+        let supervisor = self.supervisor.as_raw_nonzero().get().unsigned_abs();
+        let mut timer = Timer::new(self.limit, supervisor);
         loop {
-            let remaining = self.deadline.filter(|_| granted.is_none());
-            let remaining =
-                remaining.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let remaining = if granted.is_none() { timer.next_check() } else { None };
             // Check before waiting, so that a final report sent before the supervisor died is still
             // read.
             let is_dying = self.is_supervisor_dying();
             let (has_signal, has_report) =
                 self.wait(remaining.or(granted.map(|_| SUPERVISOR_POLL_INTERVAL)));
             let report = has_report.then(|| Report::receive(&self.socket));
-            let supervisor = self.supervisor.as_raw_nonzero().get().unsigned_abs();
             for (signal, scope) in self.signals.receive(has_signal, supervisor) {
                 let stops = self.inherited.stops(signal);
                 if stops {
@@ -177,8 +174,7 @@ impl Watchdog {
                     Some(Report::Queued) if is_queued => {}
                     Some(Report::Queued) => {
                         is_queued = true;
-                        self.deadline =
-                            self.deadline.and_then(|at| at.checked_sub(TRY_LOCK_TIMEOUT));
+                        timer.drop_allowance();
                     }
                     Some(report) => return self.finish(report, granted),
                     None => return Some(self.kill_job()),
@@ -197,7 +193,7 @@ impl Watchdog {
     /// namespace, where the pid names a different process.
     fn is_supervisor_dying(&self) -> bool {
         processes::is_dying(self.supervisor.as_raw_nonzero().get() as u32)
-            && procfs::this_thread() == std::process::id()
+            && procfs::is_of_this_namespace()
     }
 
     /// Returns the outcome after the deadline has passed. It is `Busy` only if the cluster has said
@@ -205,12 +201,12 @@ impl Watchdog {
     fn timed_out(&self, is_queued: bool) -> JobOutcome {
         let file = &self.files[0];
         let has_quorum = || file.status().ok().flatten().is_some_and(|it| it.quorum);
-        if is_queued && (!file.is_ticket() || has_quorum()) {
+        let give_up = || report_no_answer(file.path(), Some(file.status_hint()));
+
+        if is_queued && (!file.is_ticket() || self.limit.enforce(&give_up, has_quorum)) {
             return JobOutcome::Busy;
         }
-        let (path, hint) = (file.path().display(), file.status_hint());
-        print_error(format!("cannot lock {path}: the cluster does not answer; {hint} says why"));
-        JobOutcome::Failed(UNAVAILABLE)
+        JobOutcome::Failed(give_up())
     }
 
     /// Waits up to `timeout`, and returns whether a signal and whether a report is ready.
