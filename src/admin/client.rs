@@ -1,6 +1,7 @@
 //! Client side of the admin socket: finds the daemon and sends it requests.
 
-use super::socket_path::ROOT_RUN_DIRECTORY;
+use super::socket_path::{ROOT_RUN_DIRECTORY, run_directories};
+use super::starting::StartingDaemon;
 use super::{
     LINK, Outcome, REPLY_BYTES_MAX, Reply, Request, SERVICE, TIMES, Verb, ZONE, socket_path,
     versions,
@@ -9,7 +10,6 @@ use crate::admin::{find_mount, start_hint};
 use crate::backup::restore::CallerTimes;
 use crate::backup::run::RELEASE;
 use crate::cluster::Status;
-use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::observer::state::State;
 use crate::peers::identity::MountCertificate;
@@ -114,7 +114,7 @@ impl Daemon {
         };
         let runs = run_directories().into_iter().chain([ROOT_RUN_DIRECTORY.into()]);
         let mount = find_mount::all().into_iter().find(|it| find_mount::is_of_other_user(it));
-        let place = mount.or_else(|| runs.flat_map(|run| sockets_in(&run)).find(is_foreign))?;
+        let place = mount.or_else(|| runs.flat_map(sockets_in).find(is_foreign))?;
 
         // FUSE keeps even root out of a user's mount.
         let remedy = if user.is_root() { "name its data directory with --at" } else { "as root" };
@@ -135,6 +135,12 @@ impl Daemon {
         let in_data = at.join(LINK);
         let socket = if is_socket(at) {
             at.to_path_buf()
+        } else if let Some(starting) = StartingDaemon::named(at)
+            && !socket_path::is_alive(&in_data)
+            && !find_socket(&run_directories(), at).is_some_and(|it| socket_path::is_alive(&it))
+            && !find_mount::absolute(at).is_ok_and(|path| find_mount::is_mounted(&path))
+        {
+            return Err(Error::Other(starting.to_string()));
         } else if fs::symlink_metadata(&in_data).is_ok() {
             in_data
         } else if at.is_dir() && fs::metadata(at.join("identity")).is_ok() {
@@ -360,6 +366,10 @@ fn no_daemon() -> Error {
             mount.display()
         ));
     }
+    if let Some(starting) = StartingDaemon::any() {
+        return Error::Other(starting.to_string());
+    }
+
     let start = start_hint::for_service().filter(|_| find_mount::all().is_empty());
     let hint = start.unwrap_or("name one with --at and its data directory or mount point");
     Error::Other(format!("no keepfs daemon found {}; {hint}", start_hint::search_scope()))
@@ -376,12 +386,6 @@ fn read_reply(reader: &mut impl BufRead, written: io::Result<()>) -> io::Result<
     Ok(reply)
 }
 
-/// Returns the directories to search for sockets: the `run` setting, then the default.
-fn run_directories() -> Vec<PathBuf> {
-    let configured = Config::of_process(None, Flags::default()).ok().and_then(|config| config.run);
-    configured.into_iter().chain(socket_path::default_run_directory()).collect()
-}
-
 /// Returns the socket of the daemon called `name`, preferring a live socket to a stale one.
 fn find_socket(runs: &[PathBuf], name: &Path) -> Option<PathBuf> {
     if name.components().count() != 1 {
@@ -393,10 +397,8 @@ fn find_socket(runs: &[PathBuf], name: &Path) -> Option<PathBuf> {
     alive.or(sockets.first()).cloned()
 }
 
-fn sockets_in(run: &PathBuf) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(run) else { return Vec::new() };
-    let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
-    paths.filter(|path| path.extension().is_some_and(|end| end == "sock")).collect()
+fn sockets_in(run: impl AsRef<Path>) -> Vec<PathBuf> {
+    socket_path::files_in(run.as_ref(), "sock")
 }
 
 fn is_socket(path: &Path) -> bool {

@@ -29,6 +29,7 @@ pub(crate) mod served_mounts;
 mod server;
 mod socket_path;
 pub(crate) mod start_hint;
+pub(crate) mod starting;
 mod verb;
 mod versions;
 

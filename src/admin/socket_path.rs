@@ -1,6 +1,7 @@
 //! Locates, binds and connects to admin sockets, including those whose path is too long for a
 //! socket address.
 
+use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::util::short_path::with_short_path;
 use rustix::process::geteuid;
@@ -21,6 +22,19 @@ pub fn default_run_directory() -> Option<PathBuf> {
     }
     let runtime_dir = std::env::var_os("XDG_RUNTIME_DIR").filter(|own| !own.is_empty())?;
     Some(Path::new(&runtime_dir).join("keepfs"))
+}
+
+/// Returns the directories to search for sockets: the `run` setting, then the default.
+pub fn run_directories() -> Vec<PathBuf> {
+    let configured = Config::of_process(None, Flags::default()).ok().and_then(|config| config.run);
+    configured.into_iter().chain(default_run_directory()).collect()
+}
+
+/// Returns the files in the run directory that have this extension.
+pub fn files_in(run: &Path, extension: &str) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(run) else { return Vec::new() };
+    let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
+    paths.filter(|path| path.extension().is_some_and(|end| end == extension)).collect()
 }
 
 /// Creates the run directory if it is missing. It is world-readable, because the daemon authorizes

@@ -1,6 +1,7 @@
 //! What this host is set up to run, and advice for a command that finds no running daemon.
 
 use super::find_mount;
+use super::starting::StartingDaemon;
 use crate::config::{Config, DEFAULT_FILE, Flags};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -103,12 +104,17 @@ pub(crate) fn for_service() -> Option<&'static str> {
     HostService::all().next().map(|service| service.hint)
 }
 
-/// Returns how to start this host's service, or else a new daemon.
-pub(crate) fn for_any_daemon() -> &'static str {
-    for_service().unwrap_or(
+/// Returns how to start this host's service, or else a new daemon, unless one is starting.
+pub(crate) fn for_any_daemon() -> String {
+    if let Some(starting) = StartingDaemon::any() {
+        return starting.to_string();
+    }
+
+    let hint = for_service().unwrap_or(
         "start a stopped one with its former command, or make a new cluster with `keepfs init`, \
          `keepfs up DIR` or `keepfs playground DIR`",
-    )
+    );
+    hint.to_owned()
 }
 
 /// Returns where a search for daemons has looked. It misses another user's daemon that has no mount

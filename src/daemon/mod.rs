@@ -25,6 +25,7 @@ mod zookeeper;
 use super::admin::AdminSocket;
 use super::admin::served_mounts::{self, ServedMounts};
 use crate::admin::find_mount;
+use crate::admin::starting::StartingDaemon;
 use crate::backup::rest::RestListener;
 use crate::backup::transfer::peers::{Peer, Replicas};
 use crate::backup::{Backup, BackupConfig, run};
@@ -51,6 +52,7 @@ use reload::Settings;
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
 };
+use std::cell::Cell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,12 +82,21 @@ pub fn run(mut settings: Settings<'_>, announce: impl Fn()) -> Result<(), Error>
         // The port may belong to a daemon that runs with these settings already.
         DataDirectory::check_unused(&settings.current.node()?.data).and(Err(error))
     })?;
-    let outcome = match run_once(&mut settings, &port, &stop, &mut memory, &announce) {
+
+    let Config { data, mount, run, .. } = &settings.current;
+    let starting = |data| StartingDaemon::replica(settings.current.name(), data, mount.as_deref());
+    let notice = Cell::new(data.as_deref().and_then(|data| starting(data).publish(run.as_deref())));
+    let announce = || {
+        drop(notice.take());
+        announce();
+    };
+
+    let outcome = match run_once(&mut settings, &port, &stop, &mut memory, announce) {
         // The other initial members may have bootstrapped the cluster without this replica. It can
         // then join them.
         Err(RunError::Bootstrap(error)) => {
             log::warn!("{error}; trying to join the other replicas instead");
-            run_once(&mut settings, &port, &stop, &mut memory, &announce)
+            run_once(&mut settings, &port, &stop, &mut memory, announce)
         }
         other => other,
     };

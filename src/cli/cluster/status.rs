@@ -1,6 +1,7 @@
 //! `keepfs status`: shows the cluster status as seen by the mounts and daemons on this host.
 
 use crate::admin::start_hint::HostService;
+use crate::admin::starting::StartingDaemon;
 use crate::admin::{Daemon, find_mount, start_hint};
 use crate::cli::access::TargetArgs;
 use crate::cli::at;
@@ -181,8 +182,10 @@ fn is_wrong_call(at: &Path) -> bool {
         return find_mount::is_denied(at);
     }
 
-    let is_known =
-        at == Path::new("") || HostService::named(at).is_some() || Daemon::find(Some(at)).is_ok();
+    let is_known = at == Path::new("")
+        || HostService::named(at).is_some()
+        || StartingDaemon::named(at).is_some()
+        || Daemon::find(Some(at)).is_ok();
     !is_known || Daemon::denial().is_some()
 }
 
@@ -198,7 +201,10 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
     let all = query_all();
     if all.is_empty() {
         let hint = start_hint::for_any_daemon();
-        let message = format!("no keepfs is running {}; {hint}", start_hint::search_scope());
+        let message = match StartingDaemon::any() {
+            Some(starting) => starting.to_string(),
+            None => format!("no keepfs is running {}; {hint}", start_hint::search_scope()),
+        };
         return Err(Daemon::denial().unwrap_or(Error::Other(message)));
     }
     Ok(all.into_iter().map(|(at, status)| Answer::new(at, status)).collect())

@@ -13,6 +13,7 @@ use super::at::{self, AtArgs};
 use super::cluster::status;
 use super::print;
 use crate::admin::start_hint::HostService;
+use crate::admin::starting::StartingDaemon;
 use crate::admin::{Daemon, find_mount};
 use crate::error::Error;
 use crate::procfs::mountinfo as table;
@@ -97,7 +98,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             let other = args.other.as_deref().map(find_mount::resolve_with_timeout).transpose()?;
             let filesystem = filesystems::containing(&dir)?;
             let mount = (filesystem.name == table::TYPE).then(|| filesystem.mount.clone());
-            if let Some(service) = HostService::mounting(&dir).filter(|_| mount.is_none()) {
+            if let Some(starting) = StartingDaemon::named(&dir).filter(|_| mount.is_none()) {
+                findings.push(Finding::new("mount", &dir, Severity::Wrong, starting.to_string()));
+            } else if let Some(service) = HostService::mounting(&dir).filter(|_| mount.is_none()) {
                 let message = "keepfs is not mounted here".into();
                 let finding = Finding::new("mount", &dir, Severity::Wrong, message);
                 findings.push(finding.with_remedy(service.remedy(Daemon::is_any_running())));

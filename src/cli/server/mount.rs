@@ -1,6 +1,7 @@
 //! `keepfs mount`: runs an observer, which mounts the tree on a host that is not a replica.
 
 use super::mount_http::observer_host;
+use crate::admin::starting::{StartNotice, StartingDaemon};
 use crate::admin::{find_mount, served_mounts};
 use crate::backup::remote::Remote;
 use crate::backup::run::agent::{Agent, AgentConfig};
@@ -149,6 +150,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
     let state = State::open(&state)?;
     refused_mount::clear(state.path());
+    let starting = StartingDaemon::observer(config.name(), state.path(), &mount);
+    let notice = starting.publish(config.run.as_deref());
     // A port that is in use must be reported before the enrollment spends a token.
     let port = HttpPort::open(config)?;
     let point = find_mount::resolved_mount_point(&mount)?;
@@ -183,7 +186,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     };
     let http = port.attach(state.path(), || observer_host(&observer, backups, state.path()));
     let outcome = http.and_then(|http| {
-        let services = Services { mount_config, predecessor: kept.primary, agent, http };
+        let services = Services { mount_config, predecessor: kept.primary, agent, http, notice };
         serve(services, &state, &observer, &stop, &mut settings, apply_settings)
     });
     if let Err(error) = &outcome {
@@ -220,7 +223,7 @@ fn warn_of_unused(args: &Args, config: &Config) {
 
 /// Returns whether an observer uses this setting.
 fn is_used(setting: &str) -> bool {
-    const NAMES: [&str; 13] = [
+    const NAMES: [&str; 14] = [
         "allow_other",
         "inotify",
         "log",
@@ -230,6 +233,7 @@ fn is_used(setting: &str) -> bool {
         "name",
         "op_timeout",
         "persistent_mount",
+        "run",
         "session_timeout",
         "visibility_timeout",
         // The other timeouts are validated against these two.
@@ -340,12 +344,13 @@ struct Services {
     predecessor: Option<Predecessor>,
     agent: Option<AgentConfig>,
     http: HttpService,
+    notice: Option<StartNotice>,
 }
 
 /// Waits for the tree, mounts it, and serves until a stop signal, an unmount or a fatal error.
 /// `apply_settings` applies reloaded settings to the mount.
 fn serve(
-    Services { mount_config, predecessor, agent, http }: Services,
+    Services { mount_config, predecessor, agent, http, notice }: Services,
     state: &State,
     observer: &Observer,
     stop: &Receiver<i32>,
@@ -368,6 +373,7 @@ fn serve(
     let listener = listen(observer, settings)?;
     let mut reaper = listener.is_none().then(Reaper::default);
     let mut mounted = start_mount(observer, state, settings, mount_config, predecessor)?;
+    drop(notice);
     observer.attach_mount(mounted.cache_control());
     let ports = listener.as_ref().map(DeferredServer::state);
     let health = HealthMonitor::of_observer(registration, mounted.mountpoint().to_owned(), ports)?;
