@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Names allowed in a directory without an identity: leftovers of an interrupted or rejected first
 /// start, files that other commands put there, and the `lost+found` of a dedicated disk.
-const ALLOWED_WITHOUT_IDENTITY: [&str; 12] = [
+const ALLOWED_WITHOUT_IDENTITY: [&str; 13] = [
     "lock",
     "log",
     "snapshots",
@@ -27,6 +27,7 @@ const ALLOWED_WITHOUT_IDENTITY: [&str; 12] = [
     "pid",
     "port",
     "key",
+    "new-key",
     "run",
     "keepfs.log",
     "lost+found",

@@ -72,6 +72,7 @@ pub(crate) use history::HistoryLimits;
 pub use startup::address::check_own as check_reachable;
 pub use startup::identity::members_of as founders;
 pub(crate) use startup::identity::{DirectoryMismatch, check_start};
+pub(crate) use startup::lost_disk::note_new_key;
 pub(crate) use startup::new_replica::NewReplica;
 pub(crate) use startup::single_member::check_seed;
 
@@ -163,6 +164,8 @@ struct Running {
 
 impl Node {
     /// Recovers the data directory and starts the threads. Does not wait for a leader.
+    ///
+    /// Before a bootstrap, it listens for two seconds for members of an existing cluster.
     pub fn start(config: NodeConfig) -> Result<Node, Error> {
         Node::start_with_faults(config, None)
     }

@@ -5,6 +5,7 @@
 //! * `replay` returns the tree at the end of its log.
 //! * [`stand_alone`] forces a new single-member cluster after a permanent loss of quorum.
 
+use super::startup::cluster_id::Origin;
 use super::startup::{recovery, single_member};
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, seed};
 use crate::error::Error;
@@ -225,13 +226,12 @@ pub fn stand_alone(data: &Path) -> Result<ForcedRecovery, Error> {
 
 /// Returns the replica's identity as the only member of a cluster with a new id and incarnation.
 fn single_member_identity(old: Identity) -> Result<Identity, Error> {
-    let random = DataDirectory::new_incarnation;
     let own = old.members.iter().find(|member| member.id == old.id).cloned().ok_or_else(|| {
         Error::Other(format!("{} is not a member of its cluster: it was removed", old.name))
     })?;
-    let incarnation = random()?;
+    let incarnation = DataDirectory::new_incarnation()?;
     Ok(Identity {
-        cluster: Some(u128::from(random()?) << 64 | u128::from(random()?)),
+        cluster: Some(Origin::Successor.new_id()?),
         members: vec![Member { learner: false, incarnation, ..own }],
         heard: Default::default(),
         incarnation,

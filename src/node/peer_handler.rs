@@ -3,6 +3,7 @@
 use super::api::tokens;
 use super::queues::Job;
 use super::shared::Shared;
+use super::startup::lost_disk;
 use super::{known_peers, observer_link};
 use crate::peers::identity::Subject;
 use crate::peers::wire::framed::Frames;
@@ -76,6 +77,10 @@ impl PeerHandler for Shared {
 
     fn is_copy(&self, reason: &str) {
         self.fail_as_rejected(reason.to_string());
+    }
+
+    fn called_by_other_cluster(&self, caller: &str, cluster: u128) {
+        lost_disk::handle_call(self, caller, cluster);
     }
 
     fn turned_away(&self, peer: ReplicaId, rejection: &TurnedAway) {

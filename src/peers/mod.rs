@@ -139,6 +139,8 @@ internal!(
         fn has_lived_through(&self, start: u64) -> bool;
         /// Reports that a peer has shown this data directory to be an old copy.
         fn is_copy(&self, reason: &str);
+        /// Reports that `caller` has dialed this replica as a member of another `cluster`.
+        fn called_by_other_cluster(&self, _caller: &str, _cluster: u128) {}
         /// Reports that a member has rejected this replica's handshake.
         fn turned_away(&self, by: ReplicaId, rejection: &TurnedAway);
     }
@@ -200,6 +202,12 @@ impl Shared {
 
     fn member(&self, id: ReplicaId) -> Option<Member> {
         self.members.read().iter().find(|member| member.id == id).cloned()
+    }
+
+    /// Returns whether this replica is the only initial member, and has no cluster yet.
+    fn is_bootstrapping_alone(&self) -> bool {
+        let has_cluster = self.cluster.lock().is_some();
+        !has_cluster && matches!(&self.members.read()[..], [only] if only.id == self.id)
     }
 
     fn release_refusal(&self, peer: ReplicaId) -> Option<TooOld> {

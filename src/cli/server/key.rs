@@ -261,19 +261,18 @@ fn check_copied(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Generates a key at `path` unless one exists. Used by `up` and the playground at their first
-/// start.
-pub fn create_if_missing(path: &Path) -> Result<(), Error> {
+/// Generates a key at `path` unless one exists. Returns whether it did.
+pub fn create_if_missing(path: &Path) -> Result<bool, Error> {
     match write_new(path) {
         Err(Error::File { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {
             // A data directory of 0.1.4 or earlier can have an empty file, from a failed start.
             if path.metadata().is_ok_and(|file| file.len() == 0) {
                 std::fs::remove_file(path).map_err(Error::file("remove", path))?;
-                return write_new(path);
+                return write_new(path).map(|()| true);
             }
-            Ok(())
+            Ok(false)
         }
-        other => other,
+        other => other.map(|()| true),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::daemon::{self, check_settings, default_address};
 use crate::disk::{DataDirectory, permissions, seed};
 use crate::error::Error;
 use crate::mount::seal;
-use crate::node::KEY_FILE;
+use crate::node::{KEY_FILE, note_new_key};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -102,8 +102,12 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         let advertised = config.advertise.as_ref().unwrap_or(&listen);
         config.bootstrap = vec![format!("{}={advertised}", config.name())];
     }
-    if config.key.is_none() && config.join.is_empty() {
-        key::create_if_missing(&data.join(KEY_FILE))?;
+    if config.key.is_none()
+        && config.join.is_empty()
+        && key::create_if_missing(&data.join(KEY_FILE))?
+        && !initialized
+    {
+        note_new_key(&data)?;
     }
     config.data = Some(data.clone());
     config.listen = Some(listen.clone());

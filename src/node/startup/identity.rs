@@ -1,6 +1,6 @@
 //! Loads a data directory's identity, or creates it by bootstrapping or joining a cluster.
 
-use super::address;
+use super::{address, lost_disk};
 use crate::disk::{DataDirectory, Disk, Identity, LogState, RaftLog, permissions};
 use crate::error::Error;
 use crate::limits::REPLICAS_MAX;
@@ -46,6 +46,9 @@ pub(crate) fn check_start(config: &NodeConfig) -> Result<(), Error> {
         };
         return Err(mismatch.at(&config.data));
     }
+    if identity.is_some() {
+        lost_disk::check_not_stopped(&config.data)?;
+    }
 
     match (identity.filter(|it| it.id != UNASSIGNED), &config.start) {
         (Some(member), Start::Bootstrap(list)) => check_bootstrap_list(&member, list)
@@ -78,7 +81,12 @@ pub fn load_or_create(
             directory.write_identity(&joined)?;
             return Ok((joined, keyring()?));
         }
-        if identity.id != UNASSIGNED {
+
+        // A sole initial member that was refused may be told to join instead.
+        let joins = matches!(config.start, Start::Join(_) | Start::JoinByToken(_));
+        if joins && identity.cluster.is_none() && identity.members.len() == 1 {
+            discard_bootstrap_log(directory, &identity).map_err(problem)?;
+        } else if identity.id != UNASSIGNED {
             return Ok((identity, keyring()?));
         }
         stored_incarnation = Some(identity.incarnation);

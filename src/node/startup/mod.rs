@@ -1,7 +1,9 @@
 //! Node startup: establishes the identity, recovers the state and spawns the threads.
 
 pub(crate) mod address;
+pub(crate) mod cluster_id;
 pub(crate) mod identity;
+pub(crate) mod lost_disk;
 pub(crate) mod new_replica;
 pub(crate) mod recovery;
 mod same_cluster;
@@ -23,6 +25,7 @@ use crate::tree::NameKey;
 use crate::util::random;
 use crate::util::threads::{self, ThreadGroup};
 use crate::util::waker::Waker;
+use cluster_id::Origin;
 use log::{info, warn};
 use recovery::DiskLogReader;
 use std::sync::Arc;
@@ -69,6 +72,7 @@ pub fn start(
         Replica::new(replica_config(&config, &identity, may_be_stale)?, recovered, reader)?;
     let peers = Peers::new(listener, peers_config(&identity, &boot_ids, keyring))?;
     peers.set_hints(address::hints(&config));
+    let is_bootstrapping = identity.cluster.is_none();
     let threads = ThreadGroup::default();
     let shared = Arc::new(Shared::new(Parts {
         threads: threads.spawner(),
@@ -88,15 +92,32 @@ pub fn start(
 
     // From here on, a failure stops the threads that have started.
     let running = Running { shared: shared.clone(), threads };
-    spawn_threads(&shared, replica, kept)?;
+    run(&shared, replica, kept, is_bootstrapping)?;
     if let Some(inquiry) = inquiry {
         inquiry.finish_in_background(Arc::downgrade(&shared));
     }
-    snapshots::offer(&shared);
-    shared.services.peers.run(shared.clone())?;
     address::announce_if_changed(&shared)?;
     info!("replica {} runs, listening on {}", shared.config.name, shared.services.peers.address());
     Ok(running)
+}
+
+/// Starts the threads and the transport.
+fn run(
+    shared: &Arc<Shared>,
+    replica: Replica,
+    kept: Option<KeptSession>,
+    is_bootstrapping: bool,
+) -> Result<(), Error> {
+    snapshots::offer(shared);
+
+    if is_bootstrapping {
+        shared.services.peers.run(shared.clone())?;
+        lost_disk::listen(shared)?;
+        spawn_threads(shared, replica, kept)
+    } else {
+        spawn_threads(shared, replica, kept)?;
+        shared.services.peers.run(shared.clone())
+    }
 }
 
 fn peers_config(identity: &Identity, boot_ids: &BootIds, keyring: Keyring) -> PeersConfig {
@@ -178,7 +199,8 @@ fn replica_config(
     let nanos = |duration: Duration| duration.as_nanos() as u64;
     let is_bootstrapping = identity.cluster.is_none();
     let name_key = NameKey::new(random::bytes()?);
-    let cluster = u128::from_le_bytes(random::bytes()?);
+    let origin = if identity.members.len() == 1 { Origin::Alone } else { Origin::Several };
+    let cluster = origin.new_id()?;
     Ok(ReplicaConfig {
         id: identity.id,
         incarnation: identity.incarnation,

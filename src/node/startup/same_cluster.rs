@@ -3,7 +3,12 @@
 //! One address that confirms the cluster is enough. If none answers, the replica continues in its
 //! stored cluster, because all replicas may be starting at once. A quorum may depend on this start,
 //! so it hardly waits for known members. If they contradict later, the replica stops.
+//!
+//! If the addresses name only other clusters, one of their hosts may have lost its disk, so a
+//! stored member can confirm the cluster too. That does not hold against an imported or recovered
+//! cluster: the replicas that still have their old directories would confirm each other.
 
+use super::cluster_id::Origin;
 use crate::disk::Identity;
 use crate::error::Error;
 use crate::node::shared::Shared;
@@ -25,6 +30,17 @@ pub(super) struct Inquiry {
     cluster: u128,
     data: PathBuf,
     answers: Receiver<Answer>,
+    /// The addresses of the other stored members that are not among the given ones.
+    unasked: Vec<String>,
+    identity: Identity,
+    keyring: Keyring,
+}
+
+/// An answer that names a cluster.
+#[derive(Clone)]
+struct Claim {
+    address: String,
+    cluster: u128,
 }
 
 struct Answer {
@@ -55,41 +71,69 @@ pub(super) fn check(
     let other_key = Keyring::read(&key_file).ok().filter(|it| !it.continues(keyring));
     let keyrings = Vec::from_iter(other_key.into_iter().chain([keyring.clone()]));
 
-    let answers = ask(&given, identity, &keyrings);
-    let inquiry = Inquiry { cluster, data: config.data.clone(), answers };
+    let others = identity.members.iter().filter(|member| member.id != identity.id);
+    let inquiry = Inquiry {
+        cluster,
+        data: config.data.clone(),
+        answers: ask(&given, identity, &keyrings),
+        unasked: others.map(|it| it.address.clone()).filter(|it| !given.contains(it)).collect(),
+        identity: identity.clone(),
+        keyring: keyring.clone(),
+    };
     if has_member { inquiry.await_members() } else { inquiry.await_strangers().map(|()| None) }
+}
+
+impl Answer {
+    /// Returns `None` if the answer names no cluster.
+    fn claim(self) -> Option<Claim> {
+        Some(Claim { cluster: self.cluster.ok()??, address: self.address })
+    }
 }
 
 impl Inquiry {
     fn await_members(self) -> Result<Option<Inquiry>, Error> {
         let deadline = Instant::now() + MEMBER_WAIT;
         let mut early = std::iter::from_fn(|| self.answers.recv_deadline(deadline).ok());
-        let Some(first) = early.find_map(|answer| self.judge(&answer)) else {
-            return Ok(Some(self));
-        };
+        let Some(first) = early.find_map(Answer::claim) else { return Ok(Some(self)) };
 
         // A service manager must not try again, or it would succeed as soon as that host is down.
-        self.conclude(first).map(|()| None).map_err(Error::Refused)
+        self.conclude(first).map(|()| None).map_err(|conflict| Error::Refused(advise(&conflict)))
     }
 
     /// Returns the verdict after the `first` answer that names a cluster. If that is another one,
     /// waits for all other answers, of which one may still confirm this one.
-    fn conclude(&self, first: Result<(), Error>) -> Result<(), String> {
-        let Err(conflict) = first else { return Ok(()) };
-
-        match self.answers.iter().any(|answer| matches!(self.judge(&answer), Some(Ok(())))) {
-            true => Ok(()),
-            false => Err(format!("{conflict}. To stay in this one, start without `join`")),
+    fn conclude(&self, first: Claim) -> Result<(), Error> {
+        let mut is_replaced = false;
+        for claim in [first.clone()].into_iter().chain(claims(&self.answers)) {
+            if claim.cluster == self.cluster {
+                return Ok(());
+            }
+            is_replaced |= Origin::Successor.is_of(claim.cluster);
         }
+
+        let Claim { address, cluster: theirs } = first;
+        let conflict =
+            format!("belongs to cluster {:032x}, and {address} to {theirs:032x}", self.cluster);
+        if !is_replaced && let Some(member) = self.confirming_member() {
+            warn!("this replica {conflict}; it stays in its own, which {member} confirms");
+            return Ok(());
+        }
+
+        let problem = format!("{conflict}; give a directory of its own to each cluster");
+        Err(Error::DataDirectory { path: self.data.clone(), problem })
+    }
+
+    /// Asks the stored members, and returns the address of one that is in this cluster.
+    fn confirming_member(&self) -> Option<String> {
+        let answers = ask(&self.unasked, &self.identity, std::slice::from_ref(&self.keyring));
+        claims(&answers).find(|claim| claim.cluster == self.cluster).map(|claim| claim.address)
     }
 
     fn await_strangers(self) -> Result<(), Error> {
-        for answer in &self.answers {
-            if let Some(verdict) = self.judge(&answer) {
-                return verdict;
-            }
-            match answer.cluster {
-                Ok(_) => warn!("the cluster at {} is still bootstrapping", answer.address),
+        for Answer { address, cluster } in &self.answers {
+            match cluster {
+                Ok(Some(cluster)) => return self.conclude(Claim { address, cluster }),
+                Ok(None) => warn!("the cluster at {address} is still bootstrapping"),
                 Err(error) => warn!("{error}"),
             }
         }
@@ -105,11 +149,11 @@ impl Inquiry {
     /// Stops the replica if the late answers name only other clusters.
     pub(super) fn finish_in_background(self, shared: Weak<Shared>) {
         let finish = move || {
-            let first = self.answers.iter().find_map(|answer| self.judge(&answer));
+            let first = claims(&self.answers).next();
             if let Some(Err(conflict)) = first.map(|first| self.conclude(first))
                 && let Some(shared) = shared.upgrade()
             {
-                shared.fail_as_rejected(conflict);
+                shared.fail_as_rejected(advise(&conflict));
             }
         };
 
@@ -117,21 +161,14 @@ impl Inquiry {
             warn!("{error}");
         }
     }
+}
 
-    /// Returns `None` if the answer names no cluster.
-    fn judge(&self, answer: &Answer) -> Option<Result<(), Error>> {
-        let Answer { address, cluster: Ok(Some(theirs)) } = answer else { return None };
-        if *theirs == self.cluster {
-            return Some(Ok(()));
-        }
+fn claims(answers: &Receiver<Answer>) -> impl Iterator<Item = Claim> {
+    answers.iter().filter_map(Answer::claim)
+}
 
-        let problem = format!(
-            "belongs to cluster {:032x}, and {address} to {theirs:032x}; give a directory of its \
-             own to each cluster",
-            self.cluster
-        );
-        Some(Err(Error::DataDirectory { path: self.data.clone(), problem }))
-    }
+fn advise(conflict: &Error) -> String {
+    format!("{conflict}. To stay in this one, start without `join`")
 }
 
 fn given_addresses(config: &NodeConfig, identity: &Identity) -> Vec<String> {

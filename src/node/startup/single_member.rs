@@ -1,5 +1,6 @@
 //! Creates a single-member cluster from an existing tree: an imported one, or a recovered one.
 
+use super::cluster_id::Origin;
 use super::{address, identity};
 use crate::disk::{DataDirectory, Disk, Identity, LogWrite, RaftLog, seed};
 use crate::error::Error;
@@ -7,7 +8,6 @@ use crate::node::{NodeConfig, Start};
 use crate::peers::Listener;
 use crate::replica::SnapshotMark;
 use crate::tree::Tree;
-use crate::util::random;
 use log::info;
 use raft::eraftpb::{ConfState, HardState};
 
@@ -28,7 +28,7 @@ pub fn adopt_seed(
         let (members, incarnation) =
             ([(config.name.clone(), own)], DataDirectory::new_incarnation()?);
         let mut identity = identity::bootstrap_identity(&config.name, &members, incarnation)?;
-        identity.cluster = Some(u128::from_le_bytes(random::bytes()?));
+        identity.cluster = Some(Origin::Successor.new_id()?);
         let mut tree = seed::load(&config.data, config.program.level)?;
         directory.clear_log()?;
         directory.settle()?;

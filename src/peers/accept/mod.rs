@@ -1,6 +1,7 @@
 //! The listener for inbound connections. It authorizes each authenticated peer and serves it on its
 //! own thread. An observer's connection passes to the handler after the handshake.
 
+mod bootstrap;
 pub(crate) mod preauth;
 mod table;
 
@@ -223,6 +224,10 @@ pub(super) fn log_closed(shared: &Shared, address: SocketAddr, cause: &io::Error
 
 /// Completes the handshake and serves the connection until it closes.
 fn handle_connection(context: &Context, slot: &Slot, inbound: InboundConnection) -> io::Result<()> {
+    if !bootstrap::screen(&context.shared, &*context.handler, &inbound)? {
+        return Ok(());
+    }
+
     let InboundConnection { wire, first, from } = inbound;
     let hello = match first {
         FirstFrame::Hello(hello) => hello,

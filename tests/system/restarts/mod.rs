@@ -293,6 +293,16 @@ fn a_replica_refuses_to_start_if_it_has_joined_what_is_now_another_cluster() {
 }
 
 #[test]
+fn an_initial_member_that_has_lost_its_disk_runs_no_second_cluster() {
+    run_on(&["observer"], "lost_disk", &String::new);
+}
+
+#[test]
+fn commands_name_a_daemon_that_is_still_starting() {
+    run_on(&["observer"], "starting", &String::new);
+}
+
+#[test]
 fn a_replica_that_removes_itself_lists_the_others_as_reachable() {
     run_on(&["replica"], "own_removal", &String::new);
 }

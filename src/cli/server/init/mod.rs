@@ -18,7 +18,7 @@ use crate::config::{Config, DEFAULT_FILE};
 use crate::disk::{DataDirectory, seed};
 use crate::error::Error;
 use crate::mount::seal;
-use crate::node::{KEY_FILE, NewReplica, NodeConfig, Start};
+use crate::node::{KEY_FILE, NewReplica, NodeConfig, Start, note_new_key};
 use crate::peers::identity::{Keyring, Token};
 use crate::util::atomic_file;
 use crate::util::input;
@@ -129,7 +129,9 @@ fn set_up(args: &Args, token: Option<&Token>) -> Result<Config, Error> {
         adopt_key(&node.data, key_path)?;
     } else {
         let replica = open()?;
-        key::create_if_missing(key_path)?;
+        if key::create_if_missing(key_path)? {
+            note_new_key(&node.data)?;
+        }
         replica.bootstrap()?;
     }
 

@@ -12,7 +12,7 @@ use crate::daemon::default_address::Reservations;
 use crate::disk::permissions;
 use crate::error::Error;
 use crate::mount::clear_dead;
-use crate::node::KEY_FILE;
+use crate::node::{KEY_FILE, note_new_key};
 use rustix::fs::FlockOperation;
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -48,7 +48,7 @@ impl Layout {
         fs::create_dir_all(&data).map_err(Error::file("create", &data))?;
         let data = find_mount::absolute(&data)?;
         let lock = lock(&data)?;
-        key::create_if_missing(&data.join(KEY_FILE))?;
+        let has_new_key = key::create_if_missing(&data.join(KEY_FILE))?;
         let count = replica_count(&data, args.replicas.map(usize::from))?;
         let mut ports = Reservations::default();
         let mut replicas = Vec::new();
@@ -56,6 +56,10 @@ impl Layout {
             let local = |first: u16| SocketAddr::from(([127, 0, 0, 1], first + index));
             let own_data = data.join(name);
             permissions::create_directory(&own_data)?;
+            if has_new_key {
+                note_new_key(&own_data)?;
+            }
+
             replicas.push(Replica {
                 name,
                 mount: find_mount::create_mount_point(&dir.join(name))?,
