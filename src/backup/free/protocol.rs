@@ -1,10 +1,11 @@
 //! The call with which one replica has another take a step of `keepfs backup free`.
 
 use super::steps;
-use crate::backup::access::{Action, Caller};
+use crate::backup::access::Denial;
 use crate::backup::file_id::FileId;
 use crate::backup::transfer::peers::Peer;
 use crate::backup::{Backup, keepalive};
+use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Endpoint, Json};
 use serde::{Deserialize, Serialize};
@@ -50,10 +51,11 @@ pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>) {
 }
 
 fn serve(backup: &Backup, call: &mut Call) -> io::Result<()> {
-    let Json(request) = SERVICE.accept(call)?;
-    let cluster = backup.client().ok_or(io::ErrorKind::NotConnected)?;
-    backup.authorize(&*cluster, &Caller::of(call)?, Action::Administer)?;
+    if call.subject()?.role != Role::Replica {
+        return Err(Denial::ReplicasOnly.into());
+    }
 
+    let Json(request) = SERVICE.accept(call)?;
     let outcome = keepalive::run(call, &None::<Json<Outcome>>, || steps::take(backup, &request))?;
     call.send(&Some(Json(outcome)))
 }

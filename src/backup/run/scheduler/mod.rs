@@ -139,7 +139,6 @@ pub struct Scheduler {
     survey: Survey,
     /// The texts of [`Message::Aborted`] that are not yet written to the tree, by node.
     aborted: BTreeMap<String, String>,
-    stream_hooks: BTreeMap<String, stream_hooks::StartedHooks>,
 }
 
 impl Scheduler {
@@ -195,7 +194,6 @@ impl Scheduler {
             alarms: None,
             survey,
             aborted: BTreeMap::new(),
-            stream_hooks: BTreeMap::new(),
         }
     }
 

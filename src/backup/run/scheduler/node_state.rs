@@ -35,6 +35,8 @@ pub struct NodeState {
     /// When `status` was last written. `None` forces an update.
     pub status_written_at: Option<Instant>,
     pub prune: PruneState,
+    /// The thread that runs the `failed` hooks of streams has a clone.
+    pub stream_hooks: Arc<()>,
     host: Host,
     /// The reason why the connected observer may not run the node.
     pub refusal: Option<String>,
@@ -101,6 +103,7 @@ impl NodeState {
             pending_writes: BTreeMap::new(),
             status_written_at: None,
             prune: PruneState::default(),
+            stream_hooks: Arc::default(),
             host: Host::Absent,
             refusal: None,
             notified: Vec::new(),

@@ -111,7 +111,6 @@ impl Scheduler {
         if !record.host_state.runs_backups() && self.backup_dir.is_orphan(&node) {
             self.write_status(&node, &record, &verdict, now);
         }
-        self.run_unowned_stream_hooks(&node, &record);
         self.verdicts.insert(node.name.clone(), (node, verdict));
     }
 

@@ -9,87 +9,46 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::agent::{AgentHandle, Hook};
 use crate::backup::run::command;
 use crate::backup::run::status::files::Node;
-use crate::backup::run::status::history::{HISTORY, History};
+use crate::backup::run::status::history::HISTORY;
 use crate::backup::run::status::record::{NodeRecord, TaskState};
 use crate::backup::strategy::task::Task;
 use crate::util::{escape, threads};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// The hooks that this replica has last started for a node. A full quota can keep them out of the
-/// history.
-pub struct StartedHooks {
-    failures: BTreeMap<String, FileId>,
-    /// Alive until they have ended.
-    running: Weak<()>,
-}
-
 impl Scheduler {
-    /// Starts the hooks of a node that this replica owns, on the node's host.
+    /// Starts the hooks for the new failures of a node that this replica owns, on the node's host.
     pub(super) fn run_stream_hooks(&mut self, node: &Node, record: &NodeRecord) {
-        let Some(owned) = self.owned.get(&node.name).filter(|it| !it.is_absent()) else { return };
-        let Some(failures) = self.start_hooks(node, record, owned.agent()) else { return };
-
-        if let Some(owned) = self.owned.get_mut(&node.name) {
-            owned.history.hooked = failures;
-            owned.pending_writes.insert(HISTORY, owned.history.to_json());
-            owned.flush(&self.backup_dir, node);
-        }
-    }
-
-    /// Starts the hooks of a node that no host runs, on the coordinator. An observer must not
-    /// choose the commands of a replica.
-    pub(super) fn run_unowned_stream_hooks(&mut self, node: &Node, record: &NodeRecord) {
-        let backup_dir = &self.backup_dir;
-        let is_replica = |host: &String| backup_dir.0.tree().is_replica_name(host);
-        let has_host = record.host.iter().any(is_replica) || backup_dir.observer(node).is_some();
-        if has_host || backup_dir.0.tree().unreviewed(node.directory).is_some() {
+        let Some(owned) = self.owned.get_mut(&node.name).filter(|it| !it.is_absent()) else {
             return;
-        }
+        };
 
-        let Some(hooked) = self.start_hooks(node, record, None) else { return };
-        let history = History { hooked, ..record.history.clone() };
-        if let Err(error) = self.backup_dir.put(node.directory, HISTORY, &history.to_json()) {
-            log::warn!("backup of {}: {error}", escape::line(&node.name));
-        }
-    }
-
-    /// Starts the hooks for the new failures. Returns all current ones if it has started any.
-    fn start_hooks(
-        &mut self,
-        node: &Node,
-        record: &NodeRecord,
-        agent: Option<AgentHandle>,
-    ) -> Option<BTreeMap<String, FileId>> {
-        let started = self.stream_hooks.get(&node.name);
-        let known = [Some(&record.history.hooked), started.map(|it| &it.failures)];
         let mut due = Vec::new();
         let mut failures = BTreeMap::new();
-
         for TaskState { task, record } in record.tasks.iter().filter(|it| has_hook(&it.task)) {
             let Some(why) = &record.failed else { continue };
             let failure = FileId::of(format!("{:?} {why}", record.ended).as_bytes());
-            if known.iter().flatten().all(|it| it.get(task.writers()) != Some(&failure)) {
+            if owned.history.hooked.get(task.writers()) != Some(&failure) {
                 due.push((task.clone(), why.clone()));
             }
             failures.insert(task.writers().to_owned(), failure);
         }
         if due.is_empty() || self.backup_dir.0.tree().is_rehearsal() {
-            return None;
+            return;
         }
 
         // A writer that fails again and again must not pile up hooks that hang.
-        if started.is_some_and(|it| it.running.strong_count() > 0) {
-            self.agenda.visit_soon(&node.name);
-            return None;
+        if Arc::strong_count(&owned.stream_hooks) > 1 {
+            return self.agenda.visit_soon(&node.name);
         }
 
-        let running = Arc::new(());
-        let started =
-            StartedHooks { failures: failures.clone(), running: Arc::downgrade(&running) };
-        self.stream_hooks.insert(node.name.clone(), started);
+        owned.history.hooked = failures;
+        owned.pending_writes.insert(HISTORY, owned.history.to_json());
+        owned.flush(&self.backup_dir, node);
 
+        let running = owned.stream_hooks.clone();
+        let agent = owned.agent();
         let name = node.name.clone();
         let run = move || {
             due.iter().for_each(|(task, why)| run_hook(&name, task, why, agent.as_ref()));
@@ -98,7 +57,6 @@ impl Scheduler {
         if let Err(error) = threads::spawn_child("backup hook", run) {
             log::error!("backup of {}: {error}", escape::line(&node.name));
         }
-        Some(failures)
     }
 }
 

@@ -1,10 +1,11 @@
 # A stream that fails runs its hook, a setting without an effect is refused, and a source that
 # stops raises an alarm.
 . "$here/../backup/scenarios/nights.sh"
-hook() { echo "failed='echo \"\$KEEPFS_NODE \$KEEPFS_STRATEGY \$KEEPFS_ERROR\" >>$work/$1.told'"; }
+report='echo "$KEEPFS_NODE $KEEPFS_STRATEGY $KEEPFS_ERROR"'
+hook() { echo "failed='echo \$PPID >$work/$1.parent; $report >>$work/$1.told'"; }
 is_told() { [ "$(wc -l <"$1.told")" = "$2" ]; }
 
-# The observer runs no backups, so a replica runs the hook of its node.
+restart --backups
 node db "stream $(hook db)"
 node remote "stream $(hook remote)" h
 node files "stream $(hook files)"
@@ -18,6 +19,7 @@ for name in db remote; do
 done
 never backup store files -- sh -c "echo row >$work/$nodes/files/backup/dump; exit 3"
 soon is_told files 1
+equal "$(cat remote.parent) $(cat db.parent)" "${pid[h]} ${pid[o]}"
 
 RELEASE=shifted relaunch
 catch_up
@@ -26,6 +28,7 @@ soon grep 4 db.told
 soon is_told db 2
 is_told remote 1
 backup check
+fails_with 'requires root on a replica' keepfs backup --at h free db --yes
 
 mkdir src && echo 1 >src/file
 printf 'exclude = *.tmp\njitter = 1h\n' >o/backup/strategy/shared

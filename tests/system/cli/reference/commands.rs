@@ -25,7 +25,7 @@ const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--
 const UNLISTED: [&str; 2] = ["up", "install"];
 /// These subcommands inherit the option, so their help lists it.
 const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `store`, `forget`, \
-    `delete`, `pause`, `resume`, `rebuild-catalog` and `key`.";
+    `delete`, `free`, `pause`, `resume`, `rebuild-catalog` and `key`.";
 const EXIT_CODES: &str = "\
 ## Exit codes
 
