@@ -1,5 +1,7 @@
 //! Finds the plain assignments in a shell script. It does not interpret any other statement.
 
+/// A statement with more lines takes the rest of the script, because each line splits it anew.
+const LINES_MAX: usize = 200;
 /// Words that start a block, and those that end one.
 const OPENERS: [&str; 3] = ["if", "case", "do"];
 const CLOSERS: [&str; 5] = ["fi", "esac", "done", ")", "}"];
@@ -31,10 +33,12 @@ pub(super) fn statements(script: &str) -> Vec<Statement> {
 
     while let Some((first, number)) = lines.next() {
         let mut text = first.to_owned();
-        while is_continued(&text)
+        let mut count = 1;
+        while (count > LINES_MAX || is_continued(&text))
             && let Some((next, _)) = lines.next()
         {
             text.extend(["\n", next]);
+            count += 1;
         }
 
         let words = shell_words::split(&text).unwrap_or_else(|_| vec![text.clone()]);

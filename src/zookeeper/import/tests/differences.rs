@@ -131,6 +131,7 @@ fn other_lines_that_name_a_variable_are_refused() {
         ("cat <<END\nJVMFLAGS=ON\nEND", "line 2 may not always run"),
         ("JVMFLAGS=\"ON\"\r\n", "line 1 has a carriage return"),
         ("\u{feff}JVMFLAGS=ON", "byte order mark"),
+        (&format!("A='{}'\nJVMFLAGS=ON", "\n".repeat(60_000)), "line 1 is not a plain"),
         ("J\0V\0M\0", "not UTF-8"),
     ] {
         let error = skips_acls(script).expect_err(script);
