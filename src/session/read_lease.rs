@@ -29,8 +29,8 @@ const DOWNLOAD_PATIENCE: u64 = 30;
 
 /// A host is behind once it has needed this long to become current.
 pub(crate) const BEHIND_AFTER: u64 = 10_000 * MILLISECOND;
-/// A download has ended after a gap of this length, and is long after lasting as long.
-const DOWNLOAD_GAP: u64 = 2000 * MILLISECOND;
+/// A download is long after this time. Gaps of up to [`BEHIND_AFTER`] belong to it.
+const LONG_DOWNLOAD: u64 = 2000 * MILLISECOND;
 
 /// What must be current before a request is answered.
 #[derive(Clone, Copy, PartialEq)]
@@ -166,11 +166,11 @@ impl LeaseState {
     /// Returns `true` if the download has become long while the mount was idle. The mount then
     /// starts a barrier, to learn whether a read would wait.
     pub fn on_download(&mut self, now: u64) -> bool {
-        if now >= std::mem::replace(&mut self.downloaded_at, now) + DOWNLOAD_GAP {
+        if now >= std::mem::replace(&mut self.downloaded_at, now) + BEHIND_AFTER {
             self.downloading_since = now;
         }
 
-        let starts = now >= self.downloading_since + DOWNLOAD_GAP && self.trying_since.is_none();
+        let starts = now >= self.downloading_since + LONG_DOWNLOAD && self.trying_since.is_none();
         self.trying_since = self.trying_since.or(starts.then_some(now));
         starts
     }
@@ -274,7 +274,7 @@ mod tests {
             }
             (barrier, now)
         };
-        assert_eq!(download(&mut state, DOWNLOAD_GAP).0, None);
+        assert_eq!(download(&mut state, LONG_DOWNLOAD).0, None);
 
         // The time that a barrier takes, and whether the mount is behind before and after its end.
         for (time, before, after) in [

@@ -23,8 +23,8 @@ await() { for check in "${checks[@]}"; do wait "$check"; done; checks=(); }
 keepfs lock cut/jobs/file true
 keepfs lock cut/lock/queue true
 session=$(field cut session)
-echo 20000 >late.rate
-head -c 5000000 /dev/urandom | split -b 1000000 - o/data/
+echo 60000 >late.rate
+head -c 8000000 /dev/urandom | split -b 1000000 - o/data/
 
 # Without a time of its own, a command makes as many round trips as it needs.
 echo 0.2 >far.delay
