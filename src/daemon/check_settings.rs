@@ -40,6 +40,8 @@ pub fn run(config: &Config, mut problems: Problems) -> ExitCode {
     }
     super::check_ports::check(config, &mut problems);
 
+    let tls = config.zookeeper_listener().and_then(|listener| listener.tls);
+    tls.iter().flat_map(Tls::warnings).for_each(terminal::print_error);
     unknown_variable_warnings().for_each(terminal::print_error);
     report(&problems).unwrap_or_else(|| {
         terminal::print_line(format_args!(

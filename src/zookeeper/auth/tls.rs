@@ -20,6 +20,8 @@ pub(crate) struct Tls(Arc<Mutex<Certificate>>);
 impl Tls {
     /// Reads the files that the settings name.
     pub fn load(settings: &TlsSettings) -> Result<Tls, Error> {
+        Tls::warnings(settings).iter().for_each(|warning| log::warn!("{warning}"));
+
         let clients = match &settings.client_ca {
             Some(path) => client_verifier(path).map_err(|reason| {
                 Error::Configuration(format!("zookeeper_client_ca {}: {reason}", path.display()))
@@ -28,6 +30,14 @@ impl Tls {
         };
         Certificate::with_client_verifier("zookeeper_certificate", &settings.certificate, clients)
             .map(|certificate| Tls(Arc::new(Mutex::new(certificate))))
+    }
+
+    /// Returns a warning for each unusable CA in a bundle whose other CAs can be used.
+    pub fn warnings(settings: &TlsSettings) -> Vec<String> {
+        let Some(path) = &settings.client_ca else { return Vec::new() };
+        let problems = read_authorities(path).map(|(_, problems)| problems).unwrap_or_default();
+
+        problems.iter().map(|it| format!("zookeeper_client_ca {}: {it}", path.display())).collect()
     }
 
     /// Returns the configuration for a new connection, with the certificate that is now on disk.
@@ -40,13 +50,21 @@ impl Tls {
 }
 
 fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn std::error::Error>> {
+    let (roots, _) = read_authorities(path)?;
+    let provider = Arc::new(tls_provider());
+    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
+}
+
+/// Returns the CAs, and the problem of each that cannot be used. Fails if none can.
+fn read_authorities(
+    path: &Path,
+) -> Result<(RootCertStore, Vec<String>), Box<dyn std::error::Error>> {
     let file = input::read(input::open_regular(path)?, SETTINGS_BYTES_MAX)?;
     let mut roots = RootCertStore::empty();
     for certificate in pem::certificates(&file)? {
         roots.add(certificate)?;
     }
 
-    // One unusable CA in a bundle must not stop the clients of the others.
     let check = |(authority, number): (_, usize)| {
         let problem = pem::check_authority(authority).err()?;
         Some(format!("no client of CA number {number} can connect, because {problem}"))
@@ -55,10 +73,5 @@ fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn s
     if problems.len() == roots.len() {
         return Err(problems[0].as_str().into());
     }
-    for problem in problems {
-        log::warn!("zookeeper_client_ca {}: {problem}", path.display());
-    }
-
-    let provider = Arc::new(tls_provider());
-    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
+    Ok((roots, problems))
 }

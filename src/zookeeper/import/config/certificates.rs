@@ -24,6 +24,7 @@ pub(super) fn check(settings: &TlsSettings, progress: &dyn Progress) {
         warn(&problem);
     }
 
+    Tls::warnings(settings).into_iter().for_each(|it| progress.warn(&escape::message(it)));
     if settings.client_ca.is_some() {
         progress.warn(
             "keepfs refuses a client's certificate that has X.509 version 1 or is a CA's, unlike \
