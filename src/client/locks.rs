@@ -2,6 +2,7 @@
 //! the locks taken through mounts.
 
 use super::{Files, failed, refused};
+use crate::cluster::operation::OperationLimit;
 use crate::cluster::release_queue::{Key, ReleaseQueue};
 use crate::cluster::{Event, Failure};
 use crate::limits::LOCK_COMMAND_BYTES_MAX;
@@ -17,7 +18,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The end of a whole-file lock, matching `flock` on a mount.
 const LAST_BYTE: u64 = i64::MAX as u64;
@@ -233,7 +233,7 @@ impl Locks {
     /// lock.
     fn enqueue(&self, lock_request: LockRequest) -> io::Result<Option<(QueueEntry, Zxid)>> {
         let (cluster, is_ticket) = (&self.files.cluster, lock_request.target.ticket.is_some());
-        let started = Instant::now();
+        let limit = OperationLimit::begin(&**cluster);
         let session = cluster.wait_for_session().map_err(failed)?;
         if self.token(lock_request.owner).is_some() {
             return Ok(None);
@@ -248,7 +248,7 @@ impl Locks {
         let _permit = self.releases.wait_for_turn(entry.key()).map_err(failed)?;
         let (command, before) =
             (self.files.lock_command(lock_request.clone())?, cluster.tree().zxid());
-        let (ino, waiter) = match self.files.submit(started, session, command) {
+        let (ino, waiter) = match self.files.submit(limit, session, command) {
             Ok(Reply::Granted { ino, .. }) => (ino, None),
             Ok(Reply::Queued { ino, waiter }) => (ino, Some(waiter)),
             Ok(_) => return Err(refused(Refusal::Invalid)),

@@ -39,6 +39,7 @@ pub use changes::{ChangedPaths, Changes};
 pub use locks::{LockRequest, Locks, Target};
 
 use crate::cluster::issuer::Issuer;
+use crate::cluster::operation::OperationLimit;
 use crate::cluster::pending_frees::submit_with_room;
 use crate::cluster::{Answer, Cluster, Failure};
 use crate::tree::history::{Extent, Origin};
@@ -55,7 +56,6 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The largest write that a mount commits as one log entry, in bytes.
 pub(crate) const WRITE_BYTES_MAX: usize = (1 << 20) - 4096;
@@ -430,21 +430,31 @@ impl Files {
 
     /// Submits a command in the client's session and waits for the reply.
     fn execute(&self, command: Command) -> io::Result<Reply> {
-        let started = Instant::now();
+        let limit = OperationLimit::begin(&*self.cluster);
         let session = self.cluster.wait_for_session().map_err(failed)?;
         let command = self.prepare(command)?;
-        submit_with_room(&*self.cluster, || self.submit(started, session, command.clone()))
+        submit_with_room(&*self.cluster, || self.submit(limit, session, command.clone()))
             .map_err(failed)
     }
 
-    /// Submits a command and waits for the result. The outcome is unknown if the time limit,
-    /// counted from `started`, passes first.
-    fn submit(&self, started: Instant, session: SessionId, command: Command) -> Answer {
-        let Some(limit) = self.cluster.time_limit() else {
+    /// Submits a command and waits for the result. The outcome is unknown if `limit` passes first.
+    fn submit(
+        &self,
+        limit: Option<OperationLimit>,
+        session: SessionId,
+        command: Command,
+    ) -> Answer {
+        let Some(limit) = limit else {
             return self.cluster.submit_and_wait(session, command);
         };
         let answer = oneshot::call(|done| self.cluster.submit(session, command, done));
-        answer.recv_deadline(started + limit).unwrap_or(Err(Failure::Unknown))
+        while let Some(left) = limit.left(&*self.cluster) {
+            match answer.recv_timeout(left) {
+                Err(error) if error.is_timeout() => {}
+                received => return received.unwrap_or(Err(Failure::Unknown)),
+            }
+        }
+        answer.try_recv().unwrap_or(Err(Failure::Unknown))
     }
 
     /// Resolves a path for writing. Also returns its attributes, if it exists, and its parent's

@@ -56,6 +56,7 @@ pub(crate) mod metrics;
 pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
 pub(crate) mod mounted_quota;
+pub(crate) mod operation;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pending_frees;
 pub(crate) mod pipelining;
@@ -190,6 +191,9 @@ pub trait Cluster: Send + Sync {
     /// Returns the total time that a caller may wait for all requests of one operation, such as a
     /// wait for a session and the change that follows it. `None` means that only individual
     /// requests have a limit.
+    ///
+    /// Like `op_timeout` itself, it counts from the last progress of the changes that are ahead of
+    /// the operation, as long as there is a quorum.
     fn time_limit(&self) -> Option<Duration> {
         None
     }

@@ -4,6 +4,7 @@
 use super::health::HostFacts;
 use super::session_lease::SessionLease;
 use super::{Cluster, Failure};
+use crate::session::Deadlines;
 use crate::tree::LockView;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -39,6 +40,9 @@ pub(crate) trait MountHost {
 
     /// Resumes the session after an expired lease, for as long as the subscription lasts.
     fn outlast_lease(&self);
+
+    /// Returns the deadlines of this host's requests, as of its last tick.
+    fn deadlines(&self) -> Deadlines;
 
     /// Fails this host's pending changes and barriers, as if they had timed out.
     fn fail_pending(&self);

@@ -62,9 +62,10 @@ settings! {
     /// `control` in the data directory links to the socket. Default: /run/keepfs for root,
     /// $XDG_RUNTIME_DIR/keepfs for others, or the data directory if neither is available.
     run: Option<PathBuf> = None, example "\"/run/keepfs\"";
-    /// How long an operation waits for the cluster before it fails with EROFS or ETIMEDOUT. A
-    /// longer timeout rides out longer outages, but programs block for longer. 1s to 1h, and at
-    /// least twice `election_timeout`, so that an ordinary leader change causes no errors.
+    /// How long an operation waits for the cluster before it fails with EROFS or ETIMEDOUT. While
+    /// the changes ahead of it make progress, it waits up to 30 times as long. A longer timeout
+    /// rides out longer outages, but programs block for longer. 1s to 1h, and at least twice
+    /// `election_timeout`, so that an ordinary leader change causes no errors.
     op_timeout: Span = Span::secs(10);
     /// How long a host may be silent before its session expires, which releases its locks and
     /// deletes its ephemeral entries. A shorter timeout frees a crashed host's locks sooner, but a

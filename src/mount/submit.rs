@@ -9,6 +9,7 @@
 //! the owner holds the core, and the core holds the table.
 
 use crate::cluster::issuer::Issuer;
+use crate::cluster::operation::OperationLimit;
 use crate::cluster::pending_frees::QuotaWait;
 use crate::cluster::release_queue::{Key, KeyPermit};
 use crate::cluster::{Answer, Done, Failure};
@@ -23,12 +24,11 @@ use parking_lot::Mutex;
 use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 thread_local! {
-    /// The deadline of the operation whose continuation is running on this thread. A request that
-    /// the continuation makes inherits it, so all requests of an operation share one time limit.
-    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The time limit of the operation whose continuation is running on this thread. A request that
+    /// the continuation makes inherits it, so all requests of an operation share one.
+    static LIMIT: Cell<Option<OperationLimit>> = const { Cell::new(None) };
 }
 
 /// What a change says about its writer.
@@ -57,7 +57,8 @@ struct Callback<C, O, F, T> {
     owner: Weak<O>,
     on_result: Mutex<Option<F>>,
     on_cancel: fn(&C),
-    deadline: Option<Instant>,
+    limit: Option<OperationLimit>,
+    has_passed: fn(&C, OperationLimit) -> bool,
     result_type: PhantomData<fn(T)>,
 }
 
@@ -82,9 +83,9 @@ where
     fn complete(&self, owner: &Arc<O>, answer: Outcome<T>) -> Result<(), Outcome<T>> {
         let on_result = self.on_result.lock().take();
         let Some(on_result) = on_result else { return Err(answer) };
-        let outer = DEADLINE.replace(self.deadline);
+        let outer = LIMIT.replace(self.limit);
         on_result(owner, answer);
-        DEADLINE.set(outer);
+        LIMIT.set(outer);
         Ok(())
     }
 
@@ -111,6 +112,10 @@ where
         drop(slot);
 
         on_result(&owner, Err(Failure::Unknown));
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.limit.zip(self.core.upgrade()).is_some_and(|(it, core)| (self.has_passed)(&core, it))
     }
 }
 
@@ -174,8 +179,8 @@ impl MountCore {
         on_result: impl FnOnce(&Arc<O>, Result<T, Failure>) + Send + 'static,
         on_cancel: fn(&MountCore),
     ) -> PendingReply<O, T> {
-        let deadline = DEADLINE.get().or_else(|| Some(Instant::now() + self.cluster.time_limit()?));
-        let pending = self.register(owner, thread, is_ending, deadline, on_result, on_cancel);
+        let limit = LIMIT.get().or_else(|| OperationLimit::begin(&*self.cluster));
+        let pending = self.register(owner, thread, is_ending, limit, on_result, on_cancel);
         PendingReply { _step: Some(self.pending.in_flight.begin()), ..pending }
     }
 
@@ -184,7 +189,7 @@ impl MountCore {
         owner: &Arc<O>,
         thread: u32,
         should_cancel: CancelCheck,
-        deadline: Option<Instant>,
+        limit: Option<OperationLimit>,
         on_result: impl FnOnce(&Arc<O>, Result<T, Failure>) + Send + 'static,
         on_cancel: fn(&MountCore),
     ) -> PendingReply<O, T> {
@@ -193,11 +198,12 @@ impl MountCore {
             owner: Arc::downgrade(owner),
             on_result: Mutex::new(Some(on_result)),
             on_cancel,
-            deadline,
+            limit,
+            has_passed: |core: &MountCore, limit| limit.left(&*core.cluster).is_none(),
             result_type: PhantomData,
         });
 
-        let deadline = deadline.into_iter().chain(self.pending.deadlines.of(thread)).min();
+        let deadline = self.pending.deadlines.of(thread);
         let id = self.pending.replies.register(thread, should_cancel, deadline, callback.clone());
         PendingReply { core: Arc::clone(self), owner: Arc::clone(owner), callback, id, _step: None }
     }
@@ -636,7 +642,8 @@ mod tests {
             owner: Arc::downgrade(&answers),
             on_result: Mutex::new(Some(on_result)),
             on_cancel: SlowCore::record,
-            deadline: None,
+            limit: None,
+            has_passed: |_, _| false,
             result_type: PhantomData,
         };
 

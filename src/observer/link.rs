@@ -124,6 +124,10 @@ impl Connection for Upstream {
         self.writer.request(request)
     }
 
+    fn take_upload(&self) -> bool {
+        self.writer.take_upload()
+    }
+
     fn close(&self) {
         self.writer.close();
     }

@@ -5,6 +5,7 @@ use super::shared::Job;
 use crate::cluster::Answer;
 use crate::cluster::mount_host::{HostedMounts, LeaseCallback, MountHost};
 use crate::cluster::session_lease::SessionLease;
+use crate::session::Deadlines;
 use std::time::Duration;
 
 impl MountHost for Observer {
@@ -25,6 +26,10 @@ impl MountHost for Observer {
 
     fn outlast_lease(&self) {
         self.running.shared.send_job(Job::OutlastLease);
+    }
+
+    fn deadlines(&self) -> Deadlines {
+        self.running.shared.seen.lock().deadlines
     }
 
     fn fail_pending(&self) {

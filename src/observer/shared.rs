@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::limits::PENDING_CHANGES_MAX;
 use crate::peers::WriteHalf;
 use crate::peers::rpc::observer::{Request, Standing, Update};
+use crate::session::Deadlines;
 use crate::session::signals::Silence;
 use crate::tree::projection::Wanted;
 use crate::tree::{BASE_LEVEL, Command, Ino, Level, Name, ReplicaId, SessionId, Tree, Zxid};
@@ -105,6 +106,7 @@ pub struct ClusterView {
     pub leader_since: u64,
     /// The number of unanswered proposals.
     pub waiting: usize,
+    pub deadlines: Deadlines,
     /// The number of times the observer has started following a replica.
     pub moves: u64,
     /// Set while a quorum confirms a level that is too low, with the monotonic time since then.
@@ -150,6 +152,11 @@ pub trait Connection: Send {
     fn replica(&self) -> ReplicaId;
 
     fn request(&self, request: &Request) -> io::Result<()>;
+
+    /// Returns whether a part of the requests that wait for the link has left since the last call.
+    fn take_upload(&self) -> bool {
+        false
+    }
 
     /// [`Job::Disconnected`] follows.
     fn close(&self);

@@ -24,6 +24,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Queue limits. Raft retransmits lost messages, so a peer that does not read needs no long queue.
@@ -46,6 +47,10 @@ pub struct Link {
     key_refusal: Mutex<Option<AuthenticationError>>,
     /// Set if it has found the peer's release too old.
     release_refusal: Mutex<Option<TooOld>>,
+    /// Set by each new connection.
+    pub(super) has_connected: AtomicBool,
+    /// Set whenever the link's thread has written more of a backlog.
+    pub(super) has_uploaded: AtomicBool,
 }
 
 #[derive(Default)]
@@ -91,6 +96,8 @@ impl Link {
             work: Condvar::new(),
             key_refusal: Mutex::default(),
             release_refusal: Mutex::default(),
+            has_connected: AtomicBool::new(false),
+            has_uploaded: AtomicBool::new(false),
         });
         let threads = shared.threads.spawner();
         let dialer = Dialer { link: link.clone(), shared, handler, last_error: None };
@@ -331,6 +338,7 @@ impl Dialer {
         }
         out.wire = Some(wire);
         out.thread_must_write = !out.queue.is_empty();
+        self.link.has_connected.store(true, Ordering::Relaxed);
         let result = loop {
             if out.closed || (self.link.urgent.is_none() && !out.is_wanted) {
                 break Ok(());
@@ -354,8 +362,14 @@ impl Dialer {
     fn write_all(&self, out: &mut MutexGuard<'_, Outbox>) -> io::Result<()> {
         let Some(mut wire) = out.wire.take() else { return Ok(()) };
         let frames = out.encode(self.link.peer);
-        let written =
-            MutexGuard::unlocked(out, || wire.push().and_then(|()| wire.write_all(&frames)));
+        let written = MutexGuard::unlocked(out, || {
+            wire.push()?;
+            frames.chunks(DIRECT_BYTES).try_for_each(|chunk| {
+                wire.write_all(chunk)?;
+                self.link.has_uploaded.store(true, Ordering::Relaxed);
+                Ok(())
+            })
+        });
         out.wire = Some(wire);
         out.thread_must_write = !out.queue.is_empty();
         written

@@ -237,6 +237,23 @@ impl Peers {
         self.shared.has_download.swap(false, Ordering::Relaxed)
     }
 
+    /// Returns the peers to which a connection has been made since the last call.
+    pub(crate) fn take_connected(&self) -> Vec<ReplicaId> {
+        self.take_flags(|link| &link.has_connected)
+    }
+
+    /// Returns whether a part of a large message has left since the last call.
+    pub(crate) fn take_upload(&self) -> bool {
+        !self.take_flags(|link| &link.has_uploaded).is_empty()
+    }
+
+    /// Clears a flag of all links, and returns the peers for which it was set.
+    fn take_flags(&self, flag: fn(&Link) -> &AtomicBool) -> Vec<ReplicaId> {
+        let links = self.shared.links.lock();
+        let flagged = links.iter().filter(|(_, link)| flag(link).swap(false, Ordering::Relaxed));
+        flagged.map(|(peer, _)| *peer).collect()
+    }
+
     /// Creates the transport. It neither accepts nor dials until [`Peers::run`] is called.
     pub fn new(listener: Listener, config: PeersConfig) -> Result<Peers, Error> {
         let subject = replica_subject(&config.name, config.incarnation, config.cluster);

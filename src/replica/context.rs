@@ -5,6 +5,7 @@
 
 use super::log::LogCache;
 use super::{Moment, ReplicaConfig};
+use crate::session::Deadlines;
 use crate::tree::{ReplicaId, Zxid};
 use raft::{RawNode, StateRole};
 
@@ -14,6 +15,7 @@ pub(crate) struct Context {
     /// A random id of this process. Distinguishes its requests from those sent before a restart.
     pub process_id: u64,
     pub now: Moment,
+    pub deadlines: Deadlines,
     pub raw: RawNode<LogCache>,
     pub leadership: Leadership,
     /// The index of the last entry applied to the tree.

@@ -121,6 +121,8 @@ pub enum Notice {
     Delays(u64),
     /// The observer should move to this replica.
     MoveTo(ReplicaId),
+    /// The connection to this replica is back.
+    PeerUp(ReplicaId),
     /// Entries that the observer is waiting for are available.
     News,
 }

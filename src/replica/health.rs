@@ -98,6 +98,10 @@ impl HealthMonitor {
         self.downloaded_at = Some(now);
     }
 
+    pub(super) fn downloaded_at(&self) -> Option<u64> {
+        self.downloaded_at
+    }
+
     fn is_downloading(&self, ctx: &Context) -> bool {
         self.downloaded_at.is_some_and(|at| ctx.now.monotonic < at + DOWNLOAD_GAP_MAX)
     }

@@ -35,7 +35,7 @@ pub struct ReplicaConfig {
     pub election_timeout: u64,
     /// How long the leader keeps a session that sends no keep-alives.
     pub session_timeout: u64,
-    /// How long a request waits for the cluster before it fails.
+    /// How long a request waits for a cluster that makes no progress.
     pub op_timeout: u64,
     /// How long a reply waits for a mount to invalidate its cache.
     pub visibility_timeout: u64,
@@ -145,6 +145,14 @@ pub enum Input {
     FailPending,
     /// A part of a large message, or of a snapshot, has arrived.
     Downloading,
+    /// Lengthens the deadlines of the requests, if entries or large messages have moved. Stepped
+    /// before each tick.
+    Progress {
+        /// Whether a part of a large message has left since the last tick.
+        is_uploading: bool,
+        /// Whether this replica reaches a leader, and that a majority whose disks work.
+        can_commit: bool,
+    },
     /// All persist jobs up to `number` are durable.
     Persisted { number: u64 },
     /// All changes up to `zxid` are visible on the client's mount.
@@ -174,6 +182,8 @@ pub enum Input {
     SnapshotArrived { from: ReplicaId, message: Vec<u8> },
     /// Sending a snapshot has succeeded or failed.
     SnapshotSent { to: ReplicaId, ok: bool },
+    /// There is a new connection to the peer. Messages that were sent before may be lost.
+    Connected { peer: ReplicaId },
     /// The peer cannot be reached at the moment.
     Unreachable { peer: ReplicaId },
     /// The peer's process has exited: its connections are closed and its port refuses new ones.

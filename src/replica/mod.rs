@@ -79,7 +79,7 @@ pub use message::PeerMessage;
 pub use status::ReplicaStatus;
 
 use crate::error::Error;
-use crate::session::{Client, KeptSession};
+use crate::session::{Client, Deadlines, KeptSession};
 use crate::tree::projection::Viewers;
 use crate::tree::{SessionId, Tree};
 use crate::util::splitmix::mix;
@@ -202,6 +202,7 @@ impl Replica {
             is_tree_loaded: false,
             stopped: false,
             ctx: Context {
+                deadlines: Deadlines::new(config.op_timeout),
                 config,
                 process_id,
                 now: Moment::default(),

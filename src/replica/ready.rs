@@ -281,6 +281,7 @@ impl Replica {
 
         if is_leader {
             append_fix::fix_prev_index(&self.ctx.raw.raft, &mut messages);
+            messages = append_fix::split_large(messages, start::APPEND_BYTES);
         }
         self.ctx.raw.advance_append_async(ready);
         self.persist_and_send(is_leader, request, messages);

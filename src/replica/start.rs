@@ -12,7 +12,7 @@ use raft::{RawNode, ReadOnlyOption};
 use slog::Drain;
 
 /// The maximum bytes of entries in one append message.
-const APPEND_BYTES: u64 = 1 << 20;
+pub(super) const APPEND_BYTES: u64 = 1 << 20;
 /// The maximum number of append messages in flight to one follower.
 pub(super) const APPENDS_IN_FLIGHT: usize = 256;
 /// The maximum bytes of uncommitted entries. Further proposals are dropped and retried later.

@@ -1,6 +1,7 @@
 //! A replica's status, for operators.
 
 use super::{Health, Replica};
+use crate::session::Deadlines;
 use crate::tree::{ReplicaId, SessionId};
 use raft::StateRole;
 
@@ -32,6 +33,7 @@ pub struct ReplicaStatus {
     pub session: Option<SessionId>,
     /// The number of local proposals that await a reply.
     pub waiting: usize,
+    pub(crate) deadlines: Deadlines,
     /// On the leader: each peer's matched log index.
     pub matched: Vec<(ReplicaId, u64)>,
     /// The in-sync peers, whose mounts replies wait for.
@@ -109,6 +111,7 @@ impl Replica {
             #[cfg(feature = "testing")]
             session: self.session(crate::session::ClientId::OWN),
             waiting: self.clients.pending_count(),
+            deadlines: self.ctx.deadlines,
             matched,
             #[cfg(any(feature = "sim", feature = "testing"))]
             attentive: self.coherence.in_sync_peers(),

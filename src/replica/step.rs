@@ -51,6 +51,9 @@ impl Replica {
             Input::HastenKeepAlive { client } => self.clients.hasten_keep_alive(client),
             Input::FailPending => self.expire(true),
             Input::Downloading => self.monitor.record_download(now),
+            Input::Progress { is_uploading, can_commit } => {
+                self.on_progress(is_uploading, can_commit)
+            }
             Input::Persisted { number } => self.persisted(number),
             Input::Visible { client, zxid } => self.coherence.record_local(client, zxid, now),
             Input::Watches { client, watches } => self.coherence.set_mount(client, watches),
@@ -78,6 +81,7 @@ impl Replica {
                 let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
                 self.ctx.raw.report_snapshot(to.0, status);
             }
+            Input::Connected { peer } => self.on_connected(peer),
             Input::Unreachable { peer } => self.ctx.raw.report_unreachable(peer.0),
             Input::Deserted { peer } => self.on_peer_exited(peer),
             Input::Met { peer, incarnation } => self.members.record_incarnation(peer, incarnation),
@@ -85,15 +89,38 @@ impl Replica {
                 let change = MemberRequest::Join { name, address, incarnation, level };
                 self.members.request(Requester::Local { id }, change, now)
             }
-            Input::TransferLeadership { id, to } => self.members.request(
-                Requester::Local { id },
-                MemberRequest::Lead { member: to },
-                now,
-            ),
+            Input::TransferLeadership { id, to: member } => {
+                self.members.request(Requester::Local { id }, MemberRequest::Lead { member }, now)
+            }
             Input::RemoveMember { id, member } => {
                 self.members.request(Requester::Local { id }, MemberRequest::Leave { member }, now)
             }
             Input::Resign => self.on_resign(),
+        }
+    }
+
+    fn on_progress(&mut self, is_uploading: bool, can_commit: bool) {
+        let now = self.ctx.now.monotonic;
+        let moved_at = if is_uploading { Some(now) } else { self.monitor.downloaded_at() };
+
+        if let Some(at) = moved_at {
+            self.ctx.deadlines.record_progress(at);
+        }
+        if can_commit {
+            self.ctx.deadlines.record_quorum(now);
+        }
+    }
+
+    /// Has the clients and observers repeat what may have been lost on its way to the leader. A
+    /// leader that is unknown now may turn out to be the same as before.
+    fn on_connected(&mut self, peer: ReplicaId) {
+        let leader = self.ctx.leadership.leader;
+
+        if leader.is_none_or(|leader| leader == peer) {
+            self.clients.reconnected();
+        }
+        if leader == Some(peer) {
+            self.relay.announce_peer(&mut self.outbox, peer);
         }
     }
 

@@ -143,8 +143,9 @@ impl Replica {
 
     /// Fails the requests that have timed out, or all changes and barriers.
     pub(super) fn expire(&mut self, fail_all: bool) {
-        let (now, limit) = (self.ctx.now.monotonic, self.ctx.config.op_timeout);
-        let barriers = self.reads.expire(now, if fail_all { 0 } else { limit });
+        let now = self.ctx.now.monotonic;
+        let barriers =
+            self.reads.expire(|since| fail_all || self.ctx.deadlines.is_late(since, now));
         let is_behind = self.is_catching_up();
         self.clients.expire_requests(&self.ctx, &mut self.outbox, barriers, is_behind, fail_all);
         self.members.expire_requests(&self.ctx, &mut self.outbox);

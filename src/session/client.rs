@@ -11,7 +11,7 @@
 
 use super::lease::{KeptSession, Lease, LeaseAction};
 use super::proposals::Proposals;
-use super::{Answer, Failure, revoke_grant};
+use super::{Answer, Deadlines, Failure, revoke_grant};
 use crate::tree::{Command, FIRST_LEVEL, Name, Proposal, Reply, SessionId, Tree, Zxid};
 
 /// Identifies a client within one replica.
@@ -36,6 +36,9 @@ pub struct Client {
     proposals: Proposals,
     /// The id and start time of each request that waits for a session.
     awaiting: Vec<(u64, u64)>,
+    /// Whether the log has refused this client a session since its last one. Those requests then
+    /// wait behind nothing.
+    is_refused: bool,
     /// A request to close the session, received while it was still opening.
     close_request: Option<u64>,
     /// Results held until the log confirms the session's move to this replica.
@@ -69,6 +72,7 @@ impl Client {
             lease: Lease::new(timeout, seed),
             proposals: Proposals::default(),
             awaiting: Vec::new(),
+            is_refused: false,
             close_request: None,
             undelivered: Vec::new(),
             paused_at: None,
@@ -302,6 +306,11 @@ impl Client {
         self.proposals.dropped(now);
     }
 
+    /// Repeats the unanswered proposals, because a connection on their way was lost and is back.
+    pub(crate) fn reconnected(&mut self) {
+        self.proposals.reconnected();
+    }
+
     /// Records that a proposal of `session` was applied. Returns its request id if it was pending.
     pub fn applied(&mut self, session: SessionId, sequence: u64) -> Option<u64> {
         let is_own = self.proposals.session() == Some(session);
@@ -340,6 +349,11 @@ impl Client {
         self.lease.retry_open(nonce);
     }
 
+    /// Records that the log has opened no session for `nonce`.
+    pub(super) fn refused(&mut self, nonce: u64) {
+        self.is_refused |= self.lease.is_opening(nonce);
+    }
+
     /// Records that the log opened `session` for `nonce`. Returns whether this client requested it.
     pub fn opened(&mut self, session: SessionId, nonce: u64) -> bool {
         self.lease.opened(session, nonce)
@@ -363,6 +377,7 @@ impl Client {
 
     /// Like [`Client::settle`], but the requests that wait for a session go on waiting.
     pub(super) fn switch_to(&mut self, session: SessionId, now: u64) -> Vec<u64> {
+        self.is_refused = false;
         let mut dropped = self.proposals.session_ended();
         dropped.extend(self.proposals.drop_older_sessions(session));
         if let Some(id) = self.close_request.take() {
@@ -419,17 +434,19 @@ impl Client {
         (pending, withheld)
     }
 
-    /// Removes the requests that have waited for `limit`, and returns their ids and failures.
+    /// Removes the requests that have timed out, and returns their ids and failures.
     /// `fail_all` fails them regardless of their age.
     pub fn expire(
         &mut self,
         now: u64,
-        limit: u64,
+        deadlines: Deadlines,
         leader_known: bool,
         fail_all: bool,
     ) -> Vec<(u64, Failure)> {
-        let mut failed = self.proposals.expire(now, limit, leader_known, fail_all);
-        let late = |&mut (_, since): &mut (u64, u64)| fail_all || now >= since + limit;
+        let mut failed = self.proposals.expire(now, deadlines, leader_known, fail_all);
+
+        let deadlines = if self.is_refused { deadlines.without_progress() } else { deadlines };
+        let late = |&mut (_, since): &mut (u64, u64)| fail_all || deadlines.is_late(since, now);
         let awaiting = self.awaiting.extract_if(.., late).map(|(id, _)| (id, Failure::NoQuorum));
         failed.extend(awaiting);
         failed

@@ -289,6 +289,11 @@ impl Lease {
         }
     }
 
+    /// Returns whether this client is requesting a session with `nonce`.
+    pub(super) fn is_opening(&self, nonce: u64) -> bool {
+        matches!(self.state, State::Opening { nonce: requested, .. } if requested == nonce)
+    }
+
     /// Retries the request to open a session with `nonce` immediately.
     pub(super) fn retry_open(&mut self, nonce: u64) {
         if let State::Opening { nonce: requested, retry_at, .. } = &mut self.state

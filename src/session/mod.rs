@@ -6,7 +6,7 @@
 //! * The client trusts its session only while its lease is valid. The lease ends before the leader
 //!   can expire the session, so two clients never both rely on the same exclusive lock.
 //! * Every change has a sequence number within its session. The tree drops duplicates, so the
-//!   client can resend it after a timeout or a leader change.
+//!   client can resend it after a timeout, a reconnection or a leader change.
 //! * A client proposes through one replica, and can move to another without losing its session. See
 //!   [`Client::depart`].
 //! * A client can leave its session open for the next process, which resumes it by such a move.
@@ -22,6 +22,7 @@
 
 mod breaker;
 mod client;
+pub(crate) mod deadlines;
 pub mod interest;
 mod lease;
 mod path_effect;
@@ -40,6 +41,7 @@ pub(crate) use transition::{LeaseChange, Transition, has_ended};
 pub(crate) use unanswered_names::UnansweredNames;
 
 pub use client::{Client, ClientId, PendingResult};
+pub use deadlines::Deadlines;
 pub use interest::Interest;
 pub use lease::LeaseAction;
 

@@ -1,9 +1,9 @@
 //! One client's changes, from submission until their entry is applied.
 //!
 //! A change is bound to the session under which it was checked. It is queued until there is a
-//! leader, then numbered and sent. It is resent after each leader change and on a timer with
-//! backoff, until it is applied or the lease is lost. The tree drops duplicates and proposals of
-//! ended sessions.
+//! leader, then numbered and sent. It is resent after each leader change or reconnection, and
+//! on a timer with backoff, until it is applied or the lease is lost. The tree drops duplicates and
+//! proposals of ended sessions.
 //!
 //! A large change can take longer than the timer on a slow link, so the timer sends a *probe*
 //! instead: a no-op proposal that follows the same path. If the probe is applied first, the change
@@ -14,7 +14,7 @@
 //! applying the entry itself. It consults the cache only after a snapshot skipped the entry, or
 //! after it moved from another replica.
 
-use super::{Answer, Failure, RETRY_AFTER};
+use super::{Answer, Deadlines, Failure, RETRY_AFTER};
 use crate::limits::PROPOSALS_IN_FLIGHT_MAX;
 use crate::tree::{Command, FIRST_LEVEL, Proposal, SessionId, Tree};
 use std::collections::{BTreeMap, VecDeque};
@@ -61,6 +61,9 @@ struct SendProgress {
     up_to: u64,
     /// The earliest retry time of any pending proposal.
     retry_at: u64,
+    /// The earliest time of the next probe. Each takes a place in the session's window, so the
+    /// large proposals share them.
+    probe_at: u64,
 }
 
 /// The last transmission of a proposal.
@@ -180,13 +183,15 @@ impl Proposals {
         let rescan = self.progress.term != term || now >= self.progress.retry_at;
         let from = if rescan { 0 } else { self.progress.up_to + 1 };
         if rescan {
-            self.progress = SendProgress { term, up_to: 0, retry_at: u64::MAX };
+            self.progress = SendProgress { term, up_to: 0, retry_at: u64::MAX, ..self.progress };
         }
+        let is_probe_due = now >= self.progress.probe_at;
+        let next_probe_at = if is_probe_due { now + RETRY_AFTER } else { self.progress.probe_at };
         let (may_probe, mut probes) = (!is_leader && self.has_room(), false);
         for pending in self.pending.range_mut(from..).map(|(_, pending)| pending) {
             let is_due = pending.last_send.term != term || now >= pending.last_send.retry_at;
             if is_due && may_probe && pending.needs_probe(term) {
-                (pending.last_send.retry_at, probes) = (now + RETRY_AFTER, true);
+                (pending.last_send.retry_at, probes) = (next_probe_at, is_probe_due);
             } else if is_due {
                 pending.proposal.acknowledged = acknowledged;
                 pending.last_send =
@@ -196,6 +201,7 @@ impl Proposals {
             self.progress.retry_at = self.progress.retry_at.min(pending.last_send.retry_at);
         }
         if probes && let Some(session) = leased {
+            self.progress.probe_at = next_probe_at;
             self.last_sequence += 1;
             let command = Command::Probe { level: FIRST_LEVEL };
             send(&Proposal { session, sequence: self.last_sequence, acknowledged, command });
@@ -212,6 +218,16 @@ impl Proposals {
             }
         }
         self.progress.retry_at = self.progress.retry_at.min(now + RETRY_AFTER);
+    }
+
+    /// Makes the retries due at once, and restarts their backoff. A large proposal may have arrived
+    /// nonetheless, so it is still probed first.
+    pub(super) fn reconnected(&mut self) {
+        let sends = self.pending.values_mut().map(|pending| &mut pending.last_send);
+        for send in sends.filter(|send| send.retry_at != u64::MAX) {
+            (send.times, send.retry_at) = (0, 0);
+        }
+        (self.progress.retry_at, self.progress.probe_at) = (0, 0);
     }
 
     /// Records that `sequence` was applied. Returns its request id if it was pending.
@@ -266,24 +282,23 @@ impl Proposals {
         std::mem::take(&mut self.pending).into_values().map(|pending| pending.id).collect()
     }
 
-    /// Removes the changes that have waited for `op_timeout`, and returns their ids and failures.
+    /// Removes the changes that have timed out, and returns their ids and failures.
     /// `fail_all` fails them regardless of their age, after a long time without a leader.
     pub(super) fn expire(
         &mut self,
         now: u64,
-        op_timeout: u64,
+        deadlines: Deadlines,
         leader_known: bool,
         fail_all: bool,
     ) -> Vec<(u64, Failure)> {
         let mut failed = Vec::new();
-        let late = |first: &Queued| fail_all || now >= first.since + op_timeout;
-        while self.queue.front().is_some_and(late) {
+        let is_late = |since| fail_all || deadlines.is_late(since, now);
+        while self.queue.front().is_some_and(|first| is_late(first.since)) {
             let queued = self.queue.pop_front().expect("the queue is not empty");
             failed.push((queued.id, Failure::NoQuorum));
         }
         self.pending.retain(|_, pending| {
-            let waited = now.saturating_sub(pending.since);
-            let failure = match fail_all || waited >= op_timeout {
+            let failure = match is_late(pending.since) {
                 false => return true,
                 true if pending.last_send.term == 0 || !leader_known => Failure::NoQuorum,
                 true => Failure::Unknown,

@@ -10,6 +10,7 @@
 //! The root's attributes cannot wait, because `.keepfs` lies behind them. If a barrier is late, the
 //! mount drops the root's cached listing instead.
 
+use super::deadlines::TIMEOUTS_MAX;
 use super::{Failure, READ_LEASE};
 
 const MILLISECOND: u64 = 1_000_000;
@@ -23,9 +24,6 @@ const PAUSE_MIN: u64 = 5 * TICK;
 const RENEW_AFTER: u64 = READ_LEASE / 2;
 /// How long the root's attributes wait for a barrier, once in each outage.
 const ROOT_PATIENCE: u64 = 50 * MILLISECOND;
-/// A download keeps a mount online for at most this many times its usual patience. Its link may be
-/// too slow ever to catch up.
-const DOWNLOAD_PATIENCE: u64 = 30;
 
 /// A host is behind once it has needed this long to become current.
 pub(crate) const BEHIND_AFTER: u64 = 10_000 * MILLISECOND;
@@ -192,7 +190,7 @@ impl LeaseState {
         }
 
         let is_downloading = now < self.downloaded_at + self.offline_after;
-        let factor = if is_downloading { DOWNLOAD_PATIENCE } else { 1 };
+        let factor = if is_downloading { TIMEOUTS_MAX } else { 1 };
         self.is_offline |= self.has_tried_for(factor * self.offline_after, now);
         self.is_behind |= self.has_tried_for(BEHIND_AFTER, now);
     }

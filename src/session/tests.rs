@@ -218,3 +218,38 @@ fn a_session_that_opens_too_late_for_a_lease_begins_with_a_move() {
     assert_eq!((began.lease, client.session()), (LeaseChange::Began, Some(late.session)));
     assert_eq!(client.deadline(), 2 * TIMEOUT + TIMEOUT / 3 * 2);
 }
+
+#[test]
+fn progress_does_not_lengthen_the_wait_for_a_session_that_is_refused() {
+    let mut deadlines = Deadlines::new(TIMEOUT);
+    let now = 2 * TIMEOUT;
+    deadlines.record_progress(now);
+    deadlines.record_quorum(now);
+
+    let mut client = start(None, TIMEOUT, 0);
+    client.await_session(7, 0);
+    let open = request(&mut client, &Tree::new(), 0).command;
+    assert_eq!(client.expire(now, deadlines, true, false), []);
+
+    assert!(client.on_session_command(&open, &Err(Refusal::NotPermitted), now).is_none());
+    assert_eq!(client.expire(now, deadlines, true, false), [(7, Failure::NoQuorum)]);
+}
+
+#[test]
+fn large_proposals_share_one_probe_per_second() {
+    let mut client = start(None, TIMEOUT, 0);
+    let session = connect(&mut client, &mut Tree::new(), 0);
+    let name = b"large"[..].into();
+    let value = vec![0; 4096].into();
+    let large = Command::SetXattr { ino: Ino::ROOT, name, value, how: XattrMode::Set };
+
+    let mut sent = 0;
+    for step in 0..50 {
+        let now = step * SECOND / 10;
+        if step < 10 {
+            client.submit(step, session, large.clone(), now).unwrap();
+        }
+        client.hand_over(1, now, false, |_| sent += 1);
+    }
+    assert_eq!(sent, 10 + 4);
+}

@@ -99,6 +99,10 @@ impl Client {
                 self.ask_again(nonce);
                 return None;
             }
+            (&Command::OpenSession { nonce, .. }, Err(_)) => {
+                self.refused(nonce);
+                return None;
+            }
             (&Command::MoveSession { session, moves, .. }, Ok(_)) => {
                 let lease =
                     if self.is_resuming() { LeaseChange::Began } else { LeaseChange::Moved };

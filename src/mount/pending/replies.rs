@@ -21,6 +21,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub trait Cancellable: Send + Sync {
     /// Sends the reply now. It is called at most once and must not block.
     fn cancel(&self);
+
+    /// Returns whether its operation's time limit has passed. Unlike a deadline, that can move.
+    fn is_overdue(&self) -> bool {
+        false
+    }
 }
 
 /// A predicate on a thread id that returns whether to cancel the thread's wait.
@@ -117,14 +122,15 @@ impl PendingReplies {
                     entry.thread,
                     entry.should_cancel,
                     entry.deadline.is_some_and(|deadline| Instant::now() >= deadline),
+                    Arc::clone(&entry.reply),
                 ))
             };
             let old: Vec<_> = table.entries.iter_mut().filter_map(poll_entry).collect();
             drop(table);
-            for (id, ..) in old
-                .into_iter()
-                .filter(|(_, thread, should_cancel, is_late)| *is_late || should_cancel(*thread))
-            {
+            for (id, thread, should_cancel, is_late, reply) in old {
+                if !(is_late || reply.is_overdue() || should_cancel(thread)) {
+                    continue;
+                }
                 let entry = self.table.lock().entries.remove(&id);
                 if let Some(entry) = entry {
                     entry.reply.cancel();

@@ -8,6 +8,7 @@ use crate::node::client_state::ClientState;
 use crate::node::queues::Job;
 use crate::node::shared::Shared;
 use crate::replica::Input;
+use crate::session::Deadlines;
 use std::time::Duration;
 
 /// The node's own client, or another one.
@@ -52,6 +53,10 @@ impl<C: LocalClient> MountHost for C {
     fn outlast_lease(&self) {
         let input = Input::OutlastLease { client: self.state().id, outlasts: true };
         self.node().queues.send_job(Job::Input(input));
+    }
+
+    fn deadlines(&self) -> Deadlines {
+        self.node().published.status.lock().deadlines
     }
 
     fn fail_pending(&self) {

@@ -139,7 +139,7 @@ pub(crate) fn other_keys(shared: &Shared) -> Vec<OtherKey> {
 }
 
 /// Returns the stalls of this replica and of those that report to it.
-pub(super) fn disk_health(shared: &Shared) -> DiskHealth {
+pub(crate) fn disk_health(shared: &Shared) -> DiskHealth {
     let mut stalls = Vec::from_iter(shared.disk_stall());
     stalls.extend(shared.published.peer_stalls.lock().values().cloned());
     if stalls.is_empty() {

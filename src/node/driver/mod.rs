@@ -9,6 +9,7 @@ mod fingerprint;
 mod membership;
 mod orphan_release;
 mod poll;
+mod progress;
 mod restore;
 mod shutdown;
 mod subscriptions;
@@ -286,9 +287,7 @@ impl Driver {
     fn tick(&mut self, now: Moment) {
         let at = Instant::now();
         if at >= self.next_tick {
-            if self.shared.services.peers.take_download() {
-                self.replica.step(now, Input::Downloading);
-            }
+            self.report_connections(now);
             self.replica.step(now, Input::Tick);
             if self.replica.is_catching_up() {
                 self.shared.published.metrics.host.mounts.on_download();

@@ -280,6 +280,7 @@ impl Driver {
             }
         }
         self.published = last;
+        self.deadlines.record_progress(self.now);
         self.shared.feed.publish_past(batch, skipped_reader.as_slice());
         self.complete_barriers();
         self.complete_ready_reads();

@@ -26,7 +26,7 @@ use crate::cluster::orphan_rounds::OrphanRounds;
 use crate::cluster::{Answer, CacheSubscriber, Done, Event, Failure, clock};
 use crate::peers::rpc::observer::{Request, Standing, Update};
 use crate::session::signals::{BarrierId, InterestReply, Position, Silence};
-use crate::session::{Breaker, Client, UnansweredNames};
+use crate::session::{Breaker, Client, Deadlines, UnansweredNames};
 use crate::tree::{Command, Refusal, Reply, SessionId, Zxid};
 use crate::util::mailbox::Taken;
 use crate::util::wake_batch;
@@ -68,6 +68,7 @@ pub struct Driver {
     history: HistoryCheck,
     failover: Option<Failover>,
     breaker: Breaker,
+    deadlines: Deadlines,
     /// The time since which this observer has known of no quorum.
     no_quorum_since: Option<u64>,
     /// Replies that wait until their change is visible on other mounts.
@@ -127,6 +128,7 @@ impl Driver {
     pub fn new(shared: Arc<Shared>, client: Client, now: u64) -> Driver {
         let timeout = shared.config.session_timeout.as_nanos() as u64;
         let published = shared.tree.read().zxid();
+        let deadlines = Deadlines::new(shared.config.op_timeout.as_nanos() as u64);
 
         Driver {
             now,
@@ -144,6 +146,7 @@ impl Driver {
             history: HistoryCheck::default(),
             failover: None,
             breaker: Breaker::default(),
+            deadlines,
             no_quorum_since: Some(now),
             deferred_replies: Vec::new(),
             unanswered_names: UnansweredNames::default(),
@@ -338,7 +341,7 @@ impl Driver {
             Update::Interest { id, as_of } => match InterestReply::decode(id, as_of) {
                 InterestReply::Answer { id, as_of } => self.handle_interest_reply(id, as_of),
                 InterestReply::Delays(delay) => self.handle_delay_report(delay),
-                InterestReply::PeerUp(peer) => _ = self.shared.peers_down.lock().remove(&peer),
+                InterestReply::PeerUp(peer) => self.handle_peer_up(peer),
                 InterestReply::PeerDown(peer) => {
                     self.shared.peers_down.lock().insert(peer, Silence::Unexplained);
                 }
@@ -422,15 +425,15 @@ impl Driver {
 
     /// Fails the changes and barriers that have timed out, or all of them.
     fn expire_requests(&mut self, now: u64, fail_all: bool) {
-        let limit = self.shared.config.op_timeout.as_nanos() as u64;
+        let deadlines = self.deadlines;
         let leader_known = self.upstream.is_some()
             && !self.health.is_silent()
             && self.cluster_status.leader.is_some();
-        for (id, failure) in self.client.expire(now, limit, leader_known, fail_all) {
+        for (id, failure) in self.client.expire(now, deadlines, leader_known, fail_all) {
             self.breaker.trip(now);
             self.queue_reply(id, Err(failure));
         }
-        let is_expired = |barrier: &Barrier| fail_all || now.saturating_sub(barrier.since) >= limit;
+        let is_expired = |barrier: &Barrier| fail_all || deadlines.is_late(barrier.since, now);
         let expired: Vec<u64> = self
             .barriers
             .iter()
@@ -450,6 +453,7 @@ impl Driver {
         let now = self.now;
         self.shared.ticked_at.store(now, Ordering::Relaxed);
 
+        self.track_progress(now);
         self.expire_requests(now, self.is_quorum_overdue(now));
         for barrier in self.barriers.values_mut().filter(|barrier| barrier.has_failed) {
             (barrier.connection, barrier.has_failed) = (0, false);

@@ -4,6 +4,7 @@ use super::Driver;
 use crate::observer::shared::{ClusterView, LinkEvent, LowLevel, Readiness};
 use crate::peers::rpc::observer::{Request, Standing};
 use crate::session::signals::BarrierId;
+use crate::tree::ReplicaId;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
@@ -48,6 +49,7 @@ impl Driver {
             }
             LinkEvent::Downloading if self.shared.has_bad_data.load(Ordering::Relaxed) => {}
             LinkEvent::Downloading => {
+                self.deadlines.record_progress(self.now);
                 self.health.excuse_probe();
                 self.stall.excuse(self.published);
                 self.shared.metrics.host.mounts.on_download();
@@ -60,6 +62,28 @@ impl Driver {
                 self.health.confirm(self.now);
                 self.failover = None;
             }
+        }
+    }
+
+    /// Lengthens the deadlines of the requests, if the log or an upload has advanced. The replica's
+    /// log counts too, because a projection gets only some of its entries.
+    pub(super) fn track_progress(&mut self, now: u64) {
+        let is_uploading = self.upstream.as_ref().is_some_and(|upstream| upstream.take_upload());
+        self.deadlines.record_progress(if is_uploading { now } else { self.replica_advanced_at });
+
+        // A reason despite a quorum is an outage of the disks.
+        let can_commit = self.cluster_status.quorum && self.cluster_status.reason.is_none();
+        if can_commit && !self.health.is_unresponsive(now) && !self.stall.is_stalled() {
+            self.deadlines.record_quorum(now);
+        }
+    }
+
+    /// Repeats the proposals that the replica may have lost on their way to the leader.
+    pub(super) fn handle_peer_up(&mut self, peer: ReplicaId) {
+        self.shared.peers_down.lock().remove(&peer);
+
+        if self.cluster_status.leader.is_none_or(|leader| leader == peer) {
+            self.client.reconnected();
         }
     }
 
@@ -133,7 +157,17 @@ impl Driver {
         let has_lost_quorum = view.status.quorum && !status.quorum;
         let low_since = view.low_level.map_or(now, |(_, since)| since);
         let low_level = low_level.filter(|_| has_quorum).map(|level| (level, low_since));
-        *view = ClusterView { status, replica, since, leader_since, waiting, moves, low_level };
+        let deadlines = self.deadlines;
+        *view = ClusterView {
+            status,
+            replica,
+            since,
+            leader_since,
+            waiting,
+            deadlines,
+            moves,
+            low_level,
+        };
         drop(view);
         if has_lost_quorum {
             self.shared.metrics.host.mounts.on_quorum_lost();

@@ -103,6 +103,7 @@ impl Update {
             Notice::Interest { id, as_of } => interest(id, as_of),
             Notice::Delays(delay) => InterestReply::Delays(delay).encode(interest),
             Notice::MoveTo(replica) => InterestReply::MoveTo(replica).encode(interest),
+            Notice::PeerUp(peer) => InterestReply::PeerUp(peer).encode(interest),
             Notice::News => return None,
         })
     }

@@ -17,6 +17,7 @@ use rustls::Connection;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Maximum bytes encrypted per write, and read per system call.
@@ -29,6 +30,8 @@ struct Inner {
     /// The write lock. It ensures that records are sent in the order in which they were encrypted.
     write_lock: Mutex<Pacer>,
     backlog: Mutex<Backlog>,
+    /// Set whenever more of the backlog has been written.
+    has_uploaded: AtomicBool,
 }
 
 /// The write half of a connection. Cheap to clone.
@@ -55,6 +58,7 @@ pub(crate) fn split(wire: TlsStream) -> (WriteHalf, ReadHalf) {
         tls: Mutex::new(tls),
         write_lock: Mutex::default(),
         backlog: Mutex::default(),
+        has_uploaded: AtomicBool::new(false),
     });
     let filled = ciphertext.len();
     (WriteHalf(Arc::clone(&inner)), ReadHalf { inner, ciphertext, used: 0, filled })
@@ -135,11 +139,19 @@ impl WriteHalf {
             let (frame, has_more) = (backlog.take_ordered(), backlog.is_sending());
             drop(backlog);
             match frame {
-                Some(frame) => self.write_in_pieces(&frame, send_urgent)?,
+                Some(frame) => self.write_in_pieces(&frame, || {
+                    self.0.has_uploaded.store(true, Ordering::Relaxed);
+                    send_urgent()
+                })?,
                 None if has_more => send_urgent()?,
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Returns whether the backlog has advanced since the last call.
+    pub(crate) fn take_upload(&self) -> bool {
+        self.0.has_uploaded.swap(false, Ordering::Relaxed)
     }
 
     /// Sets the read and write timeouts. A `read_timeout` of `None` waits indefinitely.

@@ -17,7 +17,8 @@ use super::context::Context;
 use super::outbox::Outbox;
 use super::{Answer, Failure, SessionEvent};
 use crate::session::{
-    Breaker, Client, ClientId, LeaseChange, PendingResult, Transition, has_ended, revoke_grant,
+    Breaker, Client, ClientId, Deadlines, LeaseChange, PendingResult, Transition, has_ended,
+    revoke_grant,
 };
 use crate::tree::{Command, Proposal, Refusal, Reply, SessionId, Tree, Zxid};
 use crate::util::splitmix::mix;
@@ -114,6 +115,10 @@ impl Clients {
         self.by_id.values_mut().for_each(|client| client.dropped(now));
     }
 
+    pub(super) fn reconnected(&mut self) {
+        self.by_id.values_mut().for_each(Client::reconnected);
+    }
+
     pub(super) fn leader_changed(&mut self, is_known: bool) {
         if is_known {
             self.breaker.reset();
@@ -149,7 +154,7 @@ impl Clients {
     fn expire(
         &mut self,
         now: u64,
-        limit: u64,
+        deadlines: Deadlines,
         leader_known: bool,
         fail_all: bool,
     ) -> Vec<(u64, Failure)> {
@@ -157,7 +162,7 @@ impl Clients {
             self.by_id.iter().filter(|(_, client)| client.is_gone()).map(|(id, _)| *id).collect();
         closed.into_iter().for_each(|id| drop(self.remove(id)));
         let clients = self.by_id.values_mut();
-        clients.flat_map(|client| client.expire(now, limit, leader_known, fail_all)).collect()
+        clients.flat_map(|client| client.expire(now, deadlines, leader_known, fail_all)).collect()
     }
 
     /// Moves the queued replies to the outbox.

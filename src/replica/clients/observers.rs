@@ -213,6 +213,11 @@ impl Relay {
         std::mem::take(&mut self.proposals)
     }
 
+    /// Tells all observers that `peer` is connected again.
+    pub(crate) fn announce_peer(&self, outbox: &mut Outbox, peer: ReplicaId) {
+        self.observers.iter().for_each(|client| outbox.notify(*client, Notice::PeerUp(peer)));
+    }
+
     /// Updates an observer's interest set and replies with [`Notice::Interest`].
     pub(crate) fn on_interest(
         &self,

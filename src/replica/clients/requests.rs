@@ -54,8 +54,8 @@ impl Clients {
         outbox.answer(id, answer);
     }
 
-    /// Fails the changes and waits for a session that have reached `op_timeout`, and then the
-    /// expired `barriers`. While this replica `is_catching_up`, there is a quorum nonetheless.
+    /// Fails the changes and waits for a session that have timed out, and then the expired
+    /// `barriers`. While this replica `is_catching_up`, there is a quorum nonetheless.
     pub(crate) fn expire_requests(
         &mut self,
         ctx: &Context,
@@ -64,9 +64,9 @@ impl Clients {
         is_catching_up: bool,
         fail_all: bool,
     ) {
-        let (now, limit) = (ctx.now.monotonic, ctx.config.op_timeout);
+        let now = ctx.now.monotonic;
         let leader_known = ctx.leadership.leader.is_some();
-        let mut failed = self.expire(now, limit, leader_known, fail_all);
+        let mut failed = self.expire(now, ctx.deadlines, leader_known, fail_all);
         failed.extend(barriers.into_iter().map(|id| (id, Failure::NoQuorum)));
         if !failed.is_empty() && !is_catching_up {
             self.breaker.trip(now);

@@ -1,10 +1,13 @@
-//! Works around a `batch_append` bug in raft-rs 0.7 by correcting outgoing appends.
+//! Works around two faults of `batch_append` in raft-rs 0.7 by correcting outgoing appends.
 //!
 //! raft-rs adds entries to an append that is still queued. If that append is empty, it does not
 //! check that the entries follow its index, and after a follower's rejection they do not. The
 //! follower would drop the message as invalid and wait for the next heartbeat.
+//!
+//! Nor does it keep such an append to `max_size_per_msg`. On a slow link, nothing would commit
+//! until the whole backlog has arrived, and observers would see no progress.
 
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Raft, Storage};
 
 /// Sets the index and log term of each current-term append to the entry before its first one.
@@ -22,12 +25,59 @@ pub(crate) fn fix_prev_index<S: Storage>(leader: &Raft<S>, messages: &mut [Messa
     }
 }
 
+/// Divides each append into ones with at most `bytes_max` of entries. A larger entry goes alone.
+pub(crate) fn split_large(messages: Vec<Message>, bytes_max: u64) -> Vec<Message> {
+    let mut split = Vec::with_capacity(messages.len());
+
+    for mut message in messages {
+        while message.get_msg_type() == MessageType::MsgAppend
+            && let Some(count) = count_fitting(&message.entries, bytes_max)
+        {
+            let mut entries = message.take_entries().into_vec();
+            let mut first = message.clone();
+
+            (message.index, message.log_term) = (entries[count - 1].index, entries[count - 1].term);
+            message.set_entries(entries.split_off(count).into());
+            first.set_entries(entries.into());
+            split.push(first);
+        }
+        split.push(message);
+    }
+    split
+}
+
+/// Returns how many of `entries` the first append takes, or `None` if it takes all.
+fn count_fitting(entries: &[Entry], bytes_max: u64) -> Option<usize> {
+    let mut bytes = 0;
+
+    entries.iter().enumerate().position(|(number, entry)| {
+        bytes += entry.data.len() as u64;
+        number > 0 && bytes > bytes_max
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use raft::Config;
-    use raft::eraftpb::Entry;
     use raft::storage::MemStorage;
+
+    #[test]
+    fn a_large_append_becomes_a_chain_of_small_ones() {
+        let entry = |(index, bytes)| Entry {
+            index,
+            term: index / 2,
+            data: vec![0; bytes].into(),
+            ..Entry::default()
+        };
+        let mut append = Message { index: 4, log_term: 2, commit: 3, ..Message::default() };
+        append.set_msg_type(MessageType::MsgAppend);
+        append.set_entries((5..).zip([11, 4, 6, 1, 10]).map(entry).collect());
+
+        let split = split_large(vec![append], 10);
+        let spans = split.iter().map(|it| (it.index, it.log_term, it.entries.len(), it.commit));
+        assert_eq!(Vec::from_iter(spans), [(4, 2, 1, 3), (5, 2, 2, 3), (7, 3, 1, 3), (8, 4, 1, 3)]);
+    }
 
     #[test]
     fn fixes_entries_batched_into_an_empty_append() {

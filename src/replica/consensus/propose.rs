@@ -19,8 +19,8 @@ use crate::tree::{Command, Level, Outcome, Proposal, ReplicaId, SessionId, Stamp
 use raft::eraftpb::Entry;
 use std::collections::BTreeSet;
 
-/// The maximum bytes of proposals in one forwarded message.
-const FORWARD_BYTES: usize = 8 << 20;
+/// The maximum bytes of proposals in one forwarded message. A larger proposal is sent alone.
+const FORWARD_BYTES: usize = 1 << 20;
 
 /// The proposals that wait for the next Ready, and the state needed to build entries.
 #[derive(Default)]

@@ -180,11 +180,11 @@ impl ReadIndexQueue {
         answered
     }
 
-    /// Removes the barriers that have waited for `limit` nanoseconds and returns their ids.
-    pub(crate) fn expire(&mut self, now: u64, limit: u64) -> Vec<u64> {
+    /// Removes the barriers whose start `is_late`, and returns their ids.
+    pub(crate) fn expire(&mut self, is_late: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut expired = Vec::new();
         let mut keep = |request: &ReadRequest| match *request {
-            ReadRequest::Barrier { id, since, .. } if now.saturating_sub(since) >= limit => {
+            ReadRequest::Barrier { id, since, .. } if is_late(since) => {
                 expired.push(id);
                 false
             }

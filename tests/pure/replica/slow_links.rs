@@ -3,7 +3,7 @@
 
 use super::commands::run;
 use super::world::World;
-use keepfs::replica::{ClientId, Input, PeerMessage};
+use keepfs::replica::{ClientId, Input, Notice, PeerMessage};
 use keepfs::tree::{Command, Ino, ReplicaId, Write, WritePosition, Zxid};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
@@ -208,4 +208,28 @@ fn a_large_proposal_that_was_lost_is_forwarded_again() {
     let tree = &world.nodes[&1].tree;
     let file = tree.lookup(Ino::ROOT, b"file").unwrap();
     assert_eq!(tree.attributes(file).unwrap().size, LARGE as u64);
+}
+
+#[test]
+fn a_lost_proposal_is_applied_once_as_soon_as_the_connection_is_back() {
+    for (length, is_lost) in [(8, true), (8, false), (LARGE, true), (LARGE, false)] {
+        let mut world = distant_cluster(3);
+        let observer = ClientId(9);
+        world.step(2, Input::ObserverCame { client: observer, session: None, zxid: None });
+        let request = write(&mut world, 2, length);
+
+        if is_lost {
+            run(&mut world, "drop 2->1");
+            world.step(2, Input::Connected { peer: ReplicaId(3) });
+            world.stabilize();
+            assert!(!is_answered(&world, 2, request));
+        }
+        world.step(2, Input::Connected { peer: ReplicaId(1) });
+        world.stabilize();
+
+        let tree = &world.nodes[&1].tree;
+        let file = tree.lookup(Ino::ROOT, b"file").unwrap();
+        assert_eq!(tree.attributes(file).unwrap().size, length as u64);
+        assert!(world.notices.contains(&(observer, Notice::PeerUp(ReplicaId(1)))));
+    }
 }

@@ -1,8 +1,8 @@
 //! Tests of replicas in network namespaces with slow links.
 
-use crate::support::cluster::{Cluster, Settings};
+use crate::support::cluster::{Cluster, Settings, quoted};
 use crate::support::network::Network;
-use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually};
+use crate::support::{KEEPFS, can_make_namespaces, can_mount, eventually, guest};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -72,6 +72,78 @@ fn cluster_on(network: &Network) -> Cluster {
     cluster
 }
 
+/// A short `op_timeout`, and no session that ends while a test's host is overloaded.
+const IMPATIENT: Settings = &[
+    ("KEEPFS_OP_TIMEOUT", "4s"),
+    ("KEEPFS_SESSION_TIMEOUT", "16s"),
+    ("KEEPFS_ELECTION_TIMEOUT", "2s"),
+];
+
+/// Returns three replicas, of which `a` leads, and the observer `d`.
+fn impatient_cluster(network: &Network) -> Cluster {
+    let mut addresses = network.addresses();
+    let (_, namespace) = addresses.remove(3);
+    let mut cluster = Cluster::prepare(Path::new(KEEPFS), addresses, IMPATIENT);
+
+    cluster.run(&[0, 1, 2]);
+    cluster.wait_ready();
+    cluster.transfer_leadership(0);
+    cluster.add_observer(namespace, Vec::new());
+    cluster
+}
+
+/// E1: the large writes need 10 s, and the small ones wait behind them.
+#[test]
+fn no_write_fails_behind_large_ones_unless_the_quorum_is_lost() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(4);
+    let mut cluster = impatient_cluster(&network);
+    let client = format!(
+        "ip netns exec {} {KEEPFS} file put --cluster {} --state {}/client",
+        network.addresses()[3].1.as_ref().unwrap(),
+        guest::token(&cluster, 0),
+        quoted(cluster.dir.path()),
+    );
+    cluster.sh(&format!("cd $a; touch $(seq 12) b d; echo | {client} /client"));
+    network.limit_rate(0, 20_000);
+
+    let large = "for n in $(seq 12); do
+                     dd if=/dev/zero of=$a/$n bs=1M count=1 conv=notrunc status=none &
+                 done";
+    let script = format!(
+        "{large}
+         sleep 1
+         echo small >> $b/b & echo small >> $d/d & echo small | {client} /client &
+         wait; cat $a/b $a/d $a/client; cat $a/[0-9]* | wc -c"
+    );
+    let ran = cluster.try_sh(&script, WAIT);
+    assert_eq!((ran.out.trim_end(), &*ran.err), ("small\nsmall\nsmall\n12582912", ""));
+
+    cluster.replicas[1..3].iter_mut().for_each(|replica| replica.kill());
+    let ran = cluster.try_sh(&format!("{large}; wait"), Duration::from_secs(60));
+    assert!(ran.code.is_some() && ran.err.lines().count() >= 12, "{}", ran.err);
+}
+
+/// E1: the write needs 7 s, in which nothing commits and nothing arrives.
+#[test]
+fn a_write_does_not_time_out_while_its_host_sends_it() {
+    if !can_mount() || !can_make_namespaces() {
+        return;
+    }
+    let network = Network::new(4);
+    let cluster = impatient_cluster(&network);
+    cluster.sh("touch $a/a $a/d");
+
+    for (host, name, kilobits) in [(3, "d", 1200), (0, "a", 2400)] {
+        network.limit_rate(host, kilobits);
+        let write = format!("dd if=/dev/zero of=${name}/{name} bs=1M count=1 conv=notrunc");
+        let ran = cluster.try_sh(&write, WAIT);
+        assert_eq!(ran.code, Some(0), "{}", ran.err);
+    }
+}
+
 /// C7, O6: `c` needs 25 s for the copy.
 #[test]
 fn a_replica_that_is_behind_says_so_and_reads_nothing_old() {
@@ -97,12 +169,12 @@ fn a_replica_that_is_behind_says_so_and_reads_nothing_old() {
     let ran = cluster.try_sh(&script, WAIT);
 
     assert_eq!(ran.out.trim_end(), "new", "{}", ran.err);
-    assert!(ran.err.contains("timed out") && !ran.err.contains("Read-only"), "{}", ran.err);
+    assert_eq!(ran.err, "", "its own writes wait for the download");
     let check = format!("{KEEPFS} status --check $a | grep '1 may fail'");
     eventually("the warning ends", WAIT, || cluster.try_sh(&check, WAIT).code == Some(0));
 }
 
-/// E12: the file needs 14 s, so its first proposal times out.
+/// E12: the file needs 14 s.
 #[test]
 fn an_atomic_file_that_takes_longer_than_op_timeout_is_saved() {
     if !can_mount() || !can_make_namespaces() {
