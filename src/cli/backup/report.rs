@@ -106,12 +106,13 @@ fn as_table(nodes: &[NodeStatus]) -> String {
         copies.extend(others.iter().map(|(holder, state)| format!(", {holder}={state}")));
 
         let last_good = brief.age_seconds.or(brief.last_good_seconds);
+        let remark = if brief.is_partial { ", partial" } else { "" };
         let size = |bytes: Option<u64>| bytes.map_or("-".into(), |it| ByteSize(it).to_string());
         rows.push(vec![
             row.node.clone(),
             brief.verdict.clone(),
             row.host.clone().unwrap_or("-".into()),
-            last_good.map_or("never".into(), |seconds| format!("{} ago", age(seconds))),
+            last_good.map_or("never".into(), |seconds| format!("{} ago{remark}", age(seconds))),
             brief.next_due.clone().unwrap_or("-".into()),
             size(brief.space.map(|it| it.stored_bytes)),
             size(brief.space.map(|it| it.waiting_bytes)),

@@ -76,7 +76,7 @@ fn lost_data_in_any_task_and_a_missing_strategy_are_reported() {
     runs.sh(&format!("find {data}/backup/repository/*/data -type f -size +100k -delete"));
     wait_for_problem(&runs, "a=damaged");
     runs.fails("$k backup verify web --at $a", "not all of it can be read");
-    wait_for_problem(&runs, "^web .* never ");
+    wait_for_problem(&runs, "^web .* ago, partial ");
     runs.fails("$k backup verify web --at $a", "not all of it can be read");
     runs.fails("echo yes > $a$n/drill", "Input/output error");
 }

@@ -52,6 +52,9 @@ pub(crate) struct Brief {
     /// The same among the tasks that have one, or else the age of the newest whole snapshot.
     #[serde(default)]
     pub last_good_seconds: Option<u64>,
+    /// Whether a task has no good backup.
+    #[serde(default)]
+    pub is_partial: bool,
     /// The state of each copy of the newest snapshot, by its holder.
     pub copies: BTreeMap<String, String>,
     pub next_due: Option<String>,
@@ -77,6 +80,7 @@ impl Brief {
         Brief {
             verdict: verdict.health.name().to_owned(),
             age_seconds: good.clone().min().flatten().map(age),
+            is_partial: good.clone().any(|at| at.is_none()),
             last_good_seconds: good.flatten().min().or_else(newest).map(age),
             copies: cells.map(|cell| (cell.holder, cell.state)).collect(),
             next_due: record.report.next_due.values().min().cloned(),

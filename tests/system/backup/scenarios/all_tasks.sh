@@ -28,7 +28,8 @@ equal "$(count same)" 2
 fails_with 'no strategy' backup run same 'auto seq'
 
 # A task without a backup does not hide those of the others, except in the age for monitoring.
-never prints never backup status same
+prints 'ago, partial' backup status same
+never prints partial backup status web
 equal "$(backup status same --json | jq '.[0].age_seconds' || :)" null
 node new "auto path=$work/srv"
 prints never backup status new

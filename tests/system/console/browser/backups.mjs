@@ -123,7 +123,7 @@ await run({
     await page.goto('/backups');
     const row = tableOf(page, 'Nodes').getByRole('row').filter({ hasText: 'twins' });
     await shows(row, /^failed$/);
-    assert.match(await row.innerText(), /ago|just now/);
+    assert.match(await row.innerText(), /(ago|just now), partial/);
     assert.match(await sh('! keepfs backup status twins --at $a'), /twins +failed +a +\S+ ago/);
   },
 

@@ -73,7 +73,8 @@ function nodesCard(rows) {
   const size = ({ newest }) => (newest ? bytes(newest.bytes) : muted('–'));
   const space = (field) => (node) => (node.space ? bytes(node.space[field]) : muted('–'));
   const next = (node) => upcoming([node]).slice(0, 1).map(dueTime)[0] ?? muted('–');
-  const good = (node) => (lastGood(node) ? time(lastGood(node)) : muted('never'));
+  const remark = ({ tasks }) => tasks.some((task) => !task.last_good) && muted(', partial');
+  const good = (node) => (lastGood(node) ? [time(lastGood(node)), remark(node)] : muted('never'));
   const run = (node) => runButton(node);
   const columns = [
     { title: 'Node', cell: nodeLink },
@@ -104,8 +105,8 @@ function state(node) {
       hint, more.length > 0 && `, and ${more.length} more`));
 }
 
-// Returns the oldest among the tasks' last good backups, as `keepfs backup status` does. The node's
-// state tells of a task that has none.
+// Returns the oldest among the tasks' last good backups, as `keepfs backup status` does.
+// A task that has none does not count.
 function lastGood({ tasks, newest }) {
   const times = tasks.map((task) => task.last_good).filter(Boolean);
   return times.toSorted()[0] ?? newest?.finished;
