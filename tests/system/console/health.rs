@@ -175,7 +175,7 @@ fn a_bad_http_setting_is_named_and_leaves_no_cluster_behind() {
         ("http = \"http://localhost:80/\"".to_owned(), "no URL"),
         (format!("http = \"{listen}\""), "needs a port of its own"),
         ("http_certificate = \"/etc/passwd\"".to_owned(), "no effect without http"),
-        (format!("http = {taken}\nhttp_certificate = \"/etc/passwd\""), "private key"),
+        (format!("http = {taken}\nhttp_certificate = \"/etc/passwd\""), "no PEM certificate"),
         (format!("http = {taken}"), "http: cannot listen on 127.0.0.1:"),
     ];
     for (settings, message) in cases {
