@@ -56,6 +56,7 @@ use cluster::token;
 use cluster::unlock;
 use files::wait;
 use files::watch;
+use files::watchers;
 use jobs::elect;
 use jobs::lock;
 use jobs::once;
@@ -128,6 +129,7 @@ enum CliCommand {
     Elect(elect::Args),
     Wait(wait::Args),
     Watch(watch::Args),
+    Watchers(watchers::Args),
     Doctor(doctor::Args),
     /// List, read, write, move and remove files, also without a mount.
     ///
@@ -218,6 +220,7 @@ pub fn main() -> ExitCode {
         CliCommand::Elect(args) => elect::run(&args),
         CliCommand::Wait(args) => wait::run(args),
         CliCommand::Watch(args) => watch::run(args),
+        CliCommand::Watchers(args) => watchers::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::File(command) | CliCommand::FileAlias(command) => files::run(command),
         CliCommand::Zookeeper(command) => match command {

@@ -1,9 +1,10 @@
-//! Reports changes to the tree as paths.
+//! Reports changes to the tree as paths, and sets up the records of those who watch them.
 
 use crate::cluster::Event;
 use crate::cluster::feed::{Reader, RecvError};
-use crate::tree::{Batch, Change, Ino, Tree};
+use crate::tree::{Batch, Change, Ino, Tree, watchers};
 use std::ffi::OsString;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::time::Instant;
@@ -26,6 +27,18 @@ impl super::Files {
     /// Subscribes to changes of the whole tree, from any host.
     pub fn changes(&self) -> Changes {
         Changes(self.cluster.subscribe(None))
+    }
+
+    /// Sets up the directory of the watchers' records, unless it is ready.
+    pub(crate) fn set_up_watchers(&self) -> io::Result<()> {
+        for _ in 0..watchers::SETUP_STEPS {
+            let Some(step) = watchers::setup_step(&self.cluster.tree()) else { break };
+            match self.execute(step) {
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Waits for the next change. Returns `None` if `deadline` passes or the feed ends.

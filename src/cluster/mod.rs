@@ -64,7 +64,7 @@ pub(crate) mod release_queue;
 pub(crate) mod session_lease;
 mod status;
 
-pub(crate) use crate::tree::jobs;
+pub(crate) use crate::tree::{jobs, watchers};
 
 pub use crate::session::{Answer, Failure};
 pub(crate) use crate::session::{READ_LEASE, read_lease};

@@ -34,6 +34,9 @@ use std::time::Duration;
 /// The directory `/lock`, which cannot be removed and which every user may read.
 pub(crate) const REGISTRY: Ino = Ino::LOCK;
 pub(crate) const REGISTRY_PATH: &str = "/lock";
+/// The mode of a directory of records. As in `/tmp`, every user may create files and remove their
+/// own.
+pub(crate) const SHARED_DIRECTORY_MODE: u32 = 0o1777;
 /// The most hard links of a locked file that are registered, besides the path the user gave.
 const NAMES_MAX: usize = 8;
 /// The most symbolic links followed in one path, as in the kernel.
@@ -260,7 +263,7 @@ fn hash(path: &[u8]) -> u64 {
 
 /// Resolves a path, following relative symbolic links. Returns `None` for an absolute link, which
 /// leads out of the tree.
-fn resolve(tree: &Tree, path: &[u8]) -> Option<Ino> {
+pub(super) fn resolve(tree: &Tree, path: &[u8]) -> Option<Ino> {
     let mut rest: Vec<Vec<u8>> = components(path).rev().map(Vec::from).collect();
     let (mut current, mut links) = (Ino::ROOT, 0);
     while let Some(name) = rest.pop() {

@@ -75,6 +75,7 @@ mod txn;
 mod types;
 mod vacancies;
 mod view;
+pub(crate) mod watchers;
 mod writers;
 pub(crate) mod znodes;
 

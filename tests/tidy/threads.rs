@@ -13,6 +13,7 @@ const DETACHING: &[&str] = &[
     // Calls into a filesystem that may be dead.
     "src/admin/find_mount.rs",
     "src/cli/access/offline.rs",
+    "src/cli/files/watch/recorder.rs",
     "src/mount/keeper/process.rs",
     "src/mount/setup/hand_over.rs",
     "src/mount/setup/mountpoint.rs",
@@ -39,6 +40,7 @@ const DETACHING: &[&str] = &[
     "src/cli/bench/watch.rs",
     "src/cli/cluster/status.rs",
     "src/cli/doctor/probes.rs",
+    "src/cli/files/watchers/mod.rs",
     "src/cli/jobs/runner/grant.rs",
     "src/cli/server/mount_background.rs",
     "src/zookeeper/follow/cut_over/observe.rs",

@@ -4,6 +4,7 @@ use super::file_access::Stat;
 use crate::client::{ROLE_XATTR, SLOTS_XATTR};
 use crate::cluster::job_runs::{OVERDUE_XATTR, PERIOD_XATTR};
 use crate::cluster::jobs::Predecessor;
+pub(crate) use crate::cluster::jobs::SHARED_DIRECTORY_MODE;
 use crate::error::Error;
 use crate::mount::LockStatus;
 use rustix::io::Errno;
@@ -13,9 +14,6 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
-
-/// The mode of a job directory. As in `/tmp`, every user may create files and remove their own.
-pub const SHARED_DIRECTORY_MODE: u32 = 0o1777;
 
 /// An xattr that jobs read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -16,9 +16,11 @@ mod remote;
 mod replicas;
 mod tree_access;
 pub mod watch;
+pub mod watchers;
 
 pub use file_access::{FileAccess, Stat};
-pub use job_access::{Attribute, JobAccess, OpenLock, SHARED_DIRECTORY_MODE};
+pub(crate) use job_access::SHARED_DIRECTORY_MODE;
+pub use job_access::{Attribute, JobAccess, OpenLock};
 pub use tree_access::{Destination, LockListing, PastPath, ServedInode, TreeAccess};
 
 use super::at::AtArgs;

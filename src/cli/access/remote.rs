@@ -33,6 +33,15 @@ impl RemoteTree {
         kind: ObserverKind,
         paths: &[impl AsRef<Path>],
     ) -> Result<RemoteTree, Error> {
+        RemoteTree::with_umask(site, kind, paths, umask())
+    }
+
+    pub(super) fn with_umask(
+        site: &TargetArgs,
+        kind: ObserverKind,
+        paths: &[impl AsRef<Path>],
+        umask: u32,
+    ) -> Result<RemoteTree, Error> {
         let config = site.observer_config(kind)?;
         let observer = match wanted_paths(paths) {
             Some(wanted) => Observer::start_narrow(config, wanted)?,
@@ -40,7 +49,7 @@ impl RemoteTree {
         };
         while !observer.wait_until_ready(POLL_INTERVAL)? {}
 
-        let owner = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw(), umask: umask() };
+        let owner = Owner { uid: geteuid().as_raw(), gid: getegid().as_raw(), umask };
         Ok(RemoteTree { files: Files::new(Arc::new(observer.clone()), owner), observer })
     }
 
@@ -92,15 +101,18 @@ impl RemoteTree {
             }
         }
 
-        let tree = self.files.cluster().tree();
-        let read_link = |path: &Path| {
-            let target = tree.symlink_target(tree.at_path(path.as_os_str().as_bytes())?).ok()?;
-            Some(PathBuf::from(OsStr::from_bytes(&target)))
-        };
-        if tree.has_none_of(destination(&resolved, read_link).as_os_str().as_bytes()) {
+        let end = destination(&resolved, |link| self.read_link(link));
+        if self.files.cluster().tree().has_none_of(end.as_os_str().as_bytes()) {
             return Err(refused(OUT_OF_SIGHT));
         }
         Ok(resolved)
+    }
+
+    /// Returns the target of a symbolic link, whose own path must lead through none.
+    pub(super) fn read_link(&self, path: &Path) -> Option<PathBuf> {
+        let tree = self.files.cluster().tree();
+        let target = tree.symlink_target(tree.at_path(path.as_os_str().as_bytes())?).ok()?;
+        Some(PathBuf::from(OsStr::from_bytes(&target)))
     }
 
     pub(super) fn warn_if_stale(self) -> RemoteTree {

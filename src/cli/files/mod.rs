@@ -13,6 +13,7 @@ pub(crate) mod rm;
 mod unfinished;
 pub(crate) mod wait;
 pub(crate) mod watch;
+pub(crate) mod watchers;
 
 use crate::error::Error;
 use clap::Subcommand;

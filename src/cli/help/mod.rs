@@ -19,7 +19,10 @@ const GROUPS: [Group; 6] = [
         heading: "Set up and run",
         commands: &["playground", "init", "serve", "mount", "stop", "config", "zookeeper"],
     },
-    Group { heading: "Work with files", commands: &["file", "role", "wait", "watch", "history"] },
+    Group {
+        heading: "Work with files",
+        commands: &["file", "role", "wait", "watch", "watchers", "history"],
+    },
     Group {
         heading: "Take locks and run jobs",
         commands: &["lock", "once", "elect", "locks", "unlock"],

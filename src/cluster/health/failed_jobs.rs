@@ -41,22 +41,33 @@ pub(super) struct JobFile {
     pub is_public: bool,
 }
 
-/// Returns the results of `examine` for the files in `/once`. Locks the tree for one at a time.
-pub(super) fn scan<T>(cluster: &dyn Cluster, examine: fn(&Tree, JobFile) -> Option<T>) -> Vec<T> {
-    let Ok(directory) = cluster.tree().lookup(Ino::ROOT, b"once") else { return Vec::new() };
-    let names = Vec::from_iter(cluster.tree().names(directory).take(JOBS_MAX).map(Vec::from));
+/// Returns the results of `examine` for up to `count` entries of the directory `name` in the root.
+/// Locks the tree for one at a time.
+pub(super) fn scan_directory<T>(
+    cluster: &dyn Cluster,
+    name: &str,
+    count: usize,
+    examine: impl Fn(&Tree, Ino, &[u8]) -> Option<T>,
+) -> Vec<T> {
+    let Ok(directory) = cluster.tree().lookup(Ino::ROOT, name.as_bytes()) else {
+        return Vec::new();
+    };
 
-    let examine_name = |name: &Vec<u8>| {
-        let tree = cluster.tree();
+    let names = Vec::from_iter(cluster.tree().names(directory).take(count).map(Vec::from));
+    names.iter().filter_map(|name| examine(&cluster.tree(), directory, name)).collect()
+}
+
+/// Returns the results of `examine` for the files in `/once`.
+pub(super) fn scan<T>(cluster: &dyn Cluster, examine: fn(&Tree, JobFile) -> Option<T>) -> Vec<T> {
+    scan_directory(cluster, "once", JOBS_MAX, |tree, directory, name| {
         let ino = tree.lookup(directory, name).ok()?;
         tree.attributes(ino).filter(|file| file.kind == Kind::File)?;
 
         let is_public = tree.has_mode_bits(Ino::ROOT, 0o011)
             && tree.has_mode_bits(directory, 0o055)
             && tree.has_mode_bits(ino, 0o044);
-        examine(&tree, JobFile { ino, name: String::from_utf8_lossy(name).into_owned(), is_public })
-    };
-    names.iter().filter_map(examine_name).collect()
+        examine(tree, JobFile { ino, name: String::from_utf8_lossy(name).into_owned(), is_public })
+    })
 }
 
 /// Returns the failed jobs in `/once`.

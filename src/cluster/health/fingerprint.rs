@@ -24,7 +24,8 @@ impl Fingerprint {
             let file = tree.lookup(directory, name).ok().and_then(|ino| tree.attributes(ino));
             let Some(file) = file else { continue };
             let holder = tree.lock_holder(file.ino).map(|holder| (holder.session.0, holder.since));
-            (name, file.ino.0, file.mzxid, file.aversion, file.size, file.mode, holder)
+            let changed = (file.ctime.seconds(), file.ctime.nanoseconds());
+            (name, file.ino.0, file.mzxid, file.aversion, changed, file.size, file.mode, holder)
                 .hash(&mut hasher);
         }
         Fingerprint(hasher.finish())

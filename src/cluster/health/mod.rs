@@ -6,6 +6,7 @@
 //! group whole from one of them, so a new field only needs the right group.
 
 pub(crate) mod failed_jobs;
+pub(crate) mod failed_watchers;
 pub(crate) mod fingerprint;
 pub(crate) mod full_tree;
 mod host;
@@ -25,6 +26,7 @@ use crate::util::prometheus::Page;
 use crate::util::statvfs::statvfs;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
+use failed_watchers::FailedWatchers;
 use observers::MissingObserver;
 use overdue_jobs::PeriodicJob;
 use serde::{Deserialize, Serialize};
@@ -88,6 +90,8 @@ pub(crate) struct Health {
     pub differing_settings: Vec<DifferingSetting>,
     pub missing_observers: Vec<MissingObserver>,
     pub failed_jobs: Vec<FailedJob>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_watchers: Vec<FailedWatchers>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overdue_jobs: Vec<PeriodicJob>,
     #[serde(skip_serializing_if = "Option::is_none")]

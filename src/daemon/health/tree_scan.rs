@@ -1,4 +1,4 @@
-//! The findings in the tree: missing observers, their lost mounts, and failed or overdue jobs.
+//! The findings in the tree: missing observers, their lost mounts, and failed jobs and watchers.
 //!
 //! Every host keeps them, so each part is read again only when its own inputs have changed.
 
@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::cluster::health::fingerprint::Fingerprint;
 use crate::cluster::health::observers::{self, Expected};
 use crate::cluster::health::overdue_jobs::{self, PeriodicJob};
-use crate::cluster::health::{Health, LostMount, failed_jobs};
+use crate::cluster::health::{Health, LostMount, failed_jobs, failed_watchers};
 use crate::tree::Zxid;
 use crate::util::escape;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ pub(super) struct TreeScan {
     zxid: Zxid,
     observers: Option<Fingerprint>,
     jobs: Option<Fingerprint>,
+    watchers: Option<Fingerprint>,
     periodic_jobs: Arc<[PeriodicJob]>,
     pub health: Health,
 }
@@ -52,6 +53,13 @@ impl TreeScan {
             self.health.failed_jobs = failed_jobs::find(cluster);
             self.periodic_jobs = overdue_jobs::periodic(cluster).into();
             self.jobs.take_if(|_| failed_jobs::fingerprint(&cluster.tree()) != jobs);
+        }
+
+        // Any change may make the path of a failure private.
+        let watchers = failed_watchers::fingerprint(&cluster.tree());
+        let has_changed = self.watchers.replace(watchers) != Some(watchers);
+        if has_changed || !self.health.failed_watchers.is_empty() {
+            self.health.failed_watchers = failed_watchers::find(cluster);
         }
 
         let records = observers::fingerprint(&cluster.tree());

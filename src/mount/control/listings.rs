@@ -1,4 +1,4 @@
-//! Background rendering of the session and lock listings, which can be long and walk the tree.
+//! Background rendering of the listings of sessions, locks and watchers, which can be long.
 //!
 //! One thread renders them from a frozen copy of the tree, so neither the tree nor a FUSE request
 //! is blocked. Requests that arrive while it is busy are served together, from one copy taken after
@@ -11,6 +11,7 @@ use crate::edits::graft::Caller;
 use crate::mount::options::Options;
 use crate::mount::view::View;
 use crate::report::{rows, text};
+use crate::tree::watchers::{self, Watcher};
 use crate::tree::{Ino, Tree};
 use crate::util::clock::wall_clock;
 use crate::util::mailbox::{Mailbox, Taken};
@@ -143,6 +144,9 @@ fn render_all(
                     ControlFile::Sessions => text::sessions(&jobs::sessions(&tree), own, now),
                     ControlFile::SessionsJson => rows::sessions(&jobs::sessions(&tree), own),
                     ControlFile::LocksJson => rows::locks(&locks(), uid),
+                    ControlFile::WatchersJson => {
+                        rows::json(&describe_watchers(&tree, view, &reader))
+                    }
                     _ => text::locks(&locks(), now, uid),
                 };
                 let text = Text::new(text.into_bytes());
@@ -198,6 +202,17 @@ fn describe_locks(
         Some(text::Lock { path, host, view })
     });
     described.collect()
+}
+
+/// Returns all watchers, or none for a mount of a subtree. Of those of other users, the reader gets
+/// only the paths that it could find by listing directories.
+fn describe_watchers(tree: &Tree, mounted: &View, reader: &Reader) -> Vec<Watcher> {
+    let mut all = if mounted.root == Ino::ROOT { watchers::all(tree) } else { Vec::new() };
+
+    for watcher in all.iter_mut().filter(|it| ![0, it.uid].contains(&reader.uid)) {
+        watcher.hide_private(tree, |directory| reader.may_list(directory, tree, mounted));
+    }
+    all
 }
 
 /// The open listings by uid, for enforcing [`TEXTS_BYTES_MAX`].

@@ -48,11 +48,13 @@ pub enum ControlFile {
     LocksJson,
     /// `limits.json`: the limits as JSON.
     LimitsJson,
+    /// `watchers.json`: the records that `keepfs watchers` reads.
+    WatchersJson,
 }
 
 impl ControlFile {
     /// All control files, in the order of their inode numbers.
-    pub const ALL: [ControlFile; 12] = [
+    pub const ALL: [ControlFile; 13] = [
         ControlFile::Status,
         ControlFile::StatusJson,
         ControlFile::Members,
@@ -65,6 +67,7 @@ impl ControlFile {
         ControlFile::SessionsJson,
         ControlFile::LocksJson,
         ControlFile::LimitsJson,
+        ControlFile::WatchersJson,
     ];
 
     /// Returns the file's name in the directory.
@@ -82,6 +85,7 @@ impl ControlFile {
             ControlFile::SessionsJson => "sessions.json",
             ControlFile::LocksJson => "locks.json",
             ControlFile::LimitsJson => "limits.json",
+            ControlFile::WatchersJson => "watchers.json",
         }
     }
 
@@ -103,8 +107,8 @@ impl ControlFile {
 
     /// Returns whether the file can have very many rows and is therefore rendered by [`Listings`].
     pub fn is_listing(self) -> bool {
-        use ControlFile::{Locks, LocksJson, Sessions, SessionsJson};
-        matches!(self, Sessions | Locks | SessionsJson | LocksJson)
+        use ControlFile::{Locks, LocksJson, Sessions, SessionsJson, WatchersJson};
+        matches!(self, Sessions | Locks | SessionsJson | LocksJson | WatchersJson)
     }
 
     /// Returns the file's current content, or nothing for a listing. Reads only counters from the
@@ -131,7 +135,8 @@ impl ControlFile {
             ControlFile::Sessions
             | ControlFile::Locks
             | ControlFile::SessionsJson
-            | ControlFile::LocksJson => String::new(),
+            | ControlFile::LocksJson
+            | ControlFile::WatchersJson => String::new(),
         }
         .into_bytes()
     }
@@ -154,6 +159,6 @@ mod tests {
             assert!(is_control(file.ino()));
         }
         assert!(is_control(DIRECTORY) && !is_control(Ino::ROOT));
-        assert_eq!(ControlFile::with_ino(Ino(DIRECTORY.0 + 13)), None);
+        assert_eq!(ControlFile::with_ino(Ino(DIRECTORY.0 + 14)), None);
     }
 }

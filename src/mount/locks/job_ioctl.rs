@@ -1,14 +1,14 @@
-//! The `ioctl`s that `keepfs lock`, `once` and `elect` send before they start a command.
+//! The `ioctl`s that `keepfs lock`, `once`, `elect` and `watch` send before they start a command.
 //!
 //! One registers the job under its name in the cluster's job registry. The other creates the
-//! directory of named jobs for a user who may not write to the root of the mount.
+//! directory of their records for a user who may not write to the root of the mount.
 
 use super::Locks;
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};
 use crate::mount::Caller;
 use crate::mount::kernel::errno;
 use crate::procfs::{mountinfo, processes};
-use crate::tree::{Command, Create, Ino, NewNode, SessionId};
+use crate::tree::{Command, Create, Ino, NewNode, SessionId, watchers};
 use fuser::{Errno, ReplyIoctl};
 use parking_lot::Mutex;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
@@ -25,7 +25,7 @@ const REGISTER: Opcode = opcode::read_write::<Buffer>(b'k', 0xf6);
 const MAKE_DIRECTORY: Opcode = opcode::read_write::<Buffer>(b'k', 0xf7);
 const SHARED: u8 = 1;
 
-/// The only directories that [`make_job_directory`] creates.
+/// The only directories that [`make_job_directory`] creates, besides that of the watchers.
 const JOB_DIRECTORIES: [&[u8]; 2] = [b"once", b"elect"];
 
 /// The session in which the job of each handle is registered.
@@ -47,6 +47,7 @@ pub(crate) fn register_job(
 }
 
 /// Asks the daemon to create `once` or `elect`, with mode 1777, in `root`, the root of its mount.
+/// For the directory of the watchers, each call takes one step of its setup.
 pub(crate) fn make_job_directory(root: &File, name: &Path) -> io::Result<()> {
     call::<MAKE_DIRECTORY>(root, 0, name).map(drop)
 }
@@ -149,14 +150,25 @@ impl Locks {
         name: &[u8],
         reply: ReplyIoctl,
     ) {
-        let is_allowed = parent == self.core.view.root && JOB_DIRECTORIES.contains(&name);
+        let is_for_watchers = parent == Ino::ROOT && name == watchers::DIRECTORY.as_bytes();
+        let is_allowed =
+            parent == self.core.view.root && JOB_DIRECTORIES.contains(&name) || is_for_watchers;
         let root = self.core.cluster.tree().attributes(parent).filter(|_| is_allowed);
         let Some(root) = root else { return reply.error(Errno::EPERM) };
         if self.core.channel.device.get().is_some_and(|device| mountinfo::is_read_only(device)) {
             return reply.error(Errno::EROFS);
         }
-        let create = caller.new_entry(parent, name.into(), NewNode::Directory, 0o1777);
-        let command = Command::Create(Create { uid: root.uid, gid: root.gid, ..create });
+
+        let command = if is_for_watchers {
+            let step = watchers::setup_step(&self.core.cluster.tree());
+            let Some(step) = step else { return reply.ioctl(0, &[]) };
+            step
+        } else {
+            let mode = jobs::SHARED_DIRECTORY_MODE;
+            let create = caller.new_entry(parent, name.into(), NewNode::Directory, mode);
+            Command::Create(Create { uid: root.uid, gid: root.gid, ..create })
+        };
+
         self.core.invalidation.indeterminate.begin_unrequested();
         self.core.submit(
             self,

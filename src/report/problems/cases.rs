@@ -43,6 +43,7 @@ unsaved_file     - unstored_files [{"path":"/d\n"}]
 unsafe_lock      - unsafe_locks [{"path":"/d\n","hazard":"directory","pid":7}]
 job              - overdue_jobs [{"running":true}]
 job              - failed_jobs [{}]
+watcher          - failed_watchers [{"path":"/d\n","hosts":["b"],"host_count":9}]
 backup           - alarms ["db"]
 too_few_replicas - vacancies ["c"]
 too_few_replicas margin members/1/learner true

@@ -11,6 +11,7 @@ pub(crate) use relations::related_to;
 pub(crate) use replicas::{Margin, working_voters};
 
 use crate::cluster::following::FollowStatus;
+use crate::cluster::health::failed_watchers::FailedWatchers;
 use crate::cluster::health::observers::MissingObserver;
 use crate::cluster::health::{DifferingSetting, DiskSpace, LostMount, SignalEffect};
 use crate::cluster::{BackupAdvice, MemberStatus, Status};
@@ -92,6 +93,7 @@ pub(crate) enum Kind {
     UnsafeLock,
     UnsavedFile,
     Job,
+    Watcher,
     Backup,
     /// This observer offers to run backups, and may not.
     BackupsRefused,
@@ -514,6 +516,10 @@ fn add_work(found: &mut Vec<Problem>, status: &Status) {
 
     for job in &status.health.failed_jobs {
         found.push(Kind::Job.problem(job, "correct it, and run it with `keepfs once --retry`"));
+    }
+
+    for watchers in &status.health.failed_watchers {
+        found.push(Kind::Watcher.problem(watchers, FailedWatchers::REMEDY));
     }
 }
 

@@ -7,6 +7,7 @@ use crate::tree::inode::{Body, Inode};
 use crate::tree::level::HISTORY_LEVEL;
 use crate::tree::types::cookie_key::Cookie;
 use crate::tree::types::name::EntryName;
+use crate::tree::watchers::RECORD_XATTR;
 use crate::tree::znodes::{Credentials, Operation};
 use crate::tree::{Command, Ino, SessionId, Tree, Write, WritePosition, Zxid};
 
@@ -31,6 +32,8 @@ struct Recording {
     user: Option<User>,
     series: Option<u64>,
     is_positioned_write: bool,
+    /// Whether the entry updates a watcher's record. One change can cause thousands of those.
+    is_skipped: bool,
     /// An empty list, which each record reuses for its steps.
     spare_steps: Vec<Step>,
     records: RecordBuffer,
@@ -113,7 +116,10 @@ impl Tree {
     /// Notes what the record needs to know about a command. The outermost command determines the
     /// user, unless it calls [`Tree::note_user`].
     pub(in crate::tree) fn note_command(&mut self, command: &Command) {
+        let is_skipped = matches!(command, Command::SetXattr { ino, name, .. }
+            if **name == *RECORD_XATTR && self.ends_with_session(*ino));
         let Some(recording) = &mut self.journal.recording else { return };
+        recording.is_skipped = is_skipped;
         recording.is_positioned_write =
             matches!(command, Command::Write(Write { place: WritePosition::At(_), .. }));
 
@@ -174,7 +180,10 @@ impl Tree {
     /// Completes the record of the entry that `session` proposed, unless it changed no file.
     pub(in crate::tree) fn finish_record(&mut self, session: SessionId) {
         let Some(mut recording) = self.journal.recording.take() else { return };
-        let steps = self.take_steps(&mut recording);
+        let mut steps = self.take_steps(&mut recording);
+        if std::mem::take(&mut recording.is_skipped) {
+            steps.clear();
+        }
         let actor = Actor {
             session,
             host: self.host_or_address(session).unwrap_or_default(),

@@ -8,6 +8,7 @@ mod no_mount;
 mod once_elect;
 mod replaced_lock_file;
 mod reregister;
+mod rollouts;
 mod signals;
 mod single_file_volume;
 mod subtrees;

@@ -66,6 +66,16 @@ run_ini() {
     rm /keep/backup/strategy/trial
 }
 
+site_service() {
+    program reload-site '! grep -qs broken /keep/config/site/site.conf'
+    setsid -f bash -ec "$1" &>/dev/null
+}
+site_script() {
+    echo "$1" >deploy-site && chmod +x deploy-site
+    mkdir site && echo good >site/site.conf
+    ./deploy-site
+}
+
 # Here the block is $2, and $1 is the node that gets it.
 task_of() { printf %s "$2" >>"/keep/backup/node/$1/strategy"; }
 
@@ -86,6 +96,11 @@ stuck_deploy() {
     soon "keepfs locks /keep/jobs/deploy.lck | grep $HOSTNAME"
 }
 finished_deploy() { rm -f stuck; }
+
+broken_site() {
+    only_on web1
+    echo broken >site/site.conf
+}
 
 backup_of_the_tree() {
     only_on web1

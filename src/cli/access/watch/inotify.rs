@@ -4,7 +4,8 @@
 //! appear and an existing one may be replaced by another directory or a symbolic link. An event
 //! only triggers a rescan, so lost or coalesced events do not affect the result.
 
-use super::{EntryState, Rescan, Resolution, WatchSource, is_gone, is_skippable};
+use super::{EntrySource, EntryState, Rescan, Resolution, WatchSource};
+use super::{is_gone, is_skippable, local_names};
 use crate::admin::find_mount::{LINKS_MAX, check_in_sight, is_dead_mount, xattr};
 use crate::cli::refused_mount;
 use crate::error::Error;
@@ -256,9 +257,13 @@ impl InotifySource {
     }
 }
 
-impl WatchSource for InotifySource {
-    fn resolve(&mut self) -> Result<Resolution, Error> {
-        self.rewatch()
+impl EntrySource for InotifySource {
+    fn stat(&self, at: &Path) -> io::Result<EntryState> {
+        EntryState::of_local(at)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        local_names(directory)
     }
 
     /// Returns whether the keepfs mounts are the same as when the path was resolved. If not, a scan
@@ -274,6 +279,12 @@ impl WatchSource for InotifySource {
             Err(error) => return Err(self.watch_error(directory, error)),
         }
         Ok(())
+    }
+}
+
+impl WatchSource for InotifySource {
+    fn resolve(&mut self) -> Result<Resolution, Error> {
+        self.rewatch()
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> BTreeSet<Rescan> {
@@ -299,10 +310,6 @@ impl WatchSource for InotifySource {
         }
     }
 
-    fn stat(&self, at: &Path) -> io::Result<EntryState> {
-        fs::symlink_metadata(at).map(|metadata| EntryState::of(&metadata))
-    }
-
     fn is_being_written(&self, file: &Path) -> bool {
         xattr(file, "user.keepfs.writing").is_ok_and(|value| value == "1")
     }
@@ -313,10 +320,6 @@ impl WatchSource for InotifySource {
             metadata if metadata.is_file() || metadata.is_dir() => fs::read(file),
             _ => Err(io::Error::other("it is not a regular file")),
         }
-    }
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
-        fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.file_name())).collect()
     }
 }
 

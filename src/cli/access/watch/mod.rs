@@ -11,7 +11,7 @@ use crate::admin::find_mount::is_dead_mount;
 use crate::error::Error;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs::Metadata;
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -47,26 +47,35 @@ pub struct EntryState {
     /// The ctime in seconds and nanoseconds, which differs after every change.
     pub ctime: (i64, i64),
     pub is_directory: bool,
+    pub is_link: bool,
 }
 
 impl EntryState {
-    pub fn of(metadata: &Metadata) -> EntryState {
-        EntryState {
+    pub fn of_local(at: &Path) -> io::Result<EntryState> {
+        let metadata = fs::symlink_metadata(at)?;
+        Ok(EntryState {
             inode: metadata.ino(),
             mode: metadata.mode(),
             owner: (metadata.uid(), metadata.gid()),
             ctime: (metadata.ctime(), metadata.ctime_nsec()),
             is_directory: metadata.is_dir(),
-        }
+            is_link: metadata.is_symlink(),
+        })
     }
 }
 
-/// Access to one watched path. Its notifications say only what to rescan, not what has changed.
-pub trait WatchSource {
-    /// Resolves the path, and starts watching its components and its target.
-    fn resolve(&mut self) -> Result<Resolution, Error>;
+pub(super) fn local_names(directory: &Path) -> io::Result<Vec<OsString>> {
+    fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.file_name())).collect()
+}
 
-    /// Returns `false` if scans since the last `resolve` may have read a different filesystem.
+/// What a scan of a path needs.
+pub trait EntrySource {
+    /// Returns an entry's attributes, without following a symbolic link.
+    fn stat(&self, at: &Path) -> io::Result<EntryState>;
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
+
+    /// Returns `false` if scans since the path was resolved may have read a different filesystem.
     fn is_stable(&self) -> bool {
         true
     }
@@ -75,13 +84,16 @@ pub trait WatchSource {
     fn watch_below(&mut self, _directory: &Path) -> Result<(), Error> {
         Ok(())
     }
+}
+
+/// Access to one watched path. Its notifications say only what to rescan, not what has changed.
+pub trait WatchSource: EntrySource {
+    /// Resolves the path, and starts watching its components and its target.
+    fn resolve(&mut self) -> Result<Resolution, Error>;
 
     /// Waits for changes until `deadline`, or forever if it is `None`. Returns an empty set on
     /// timeout.
     fn wait(&mut self, deadline: Option<Instant>) -> BTreeSet<Rescan>;
-
-    /// Returns an entry's attributes, without following a symbolic link.
-    fn stat(&self, at: &Path) -> io::Result<EntryState>;
 
     /// Returns whether any host has changed the file in place, and has not closed it yet.
     fn is_being_written(&self, _file: &Path) -> bool {
@@ -89,8 +101,6 @@ pub trait WatchSource {
     }
 
     fn read(&self, file: &Path) -> io::Result<Vec<u8>>;
-
-    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
 }
 
 /// Returns whether the path does not exist or its mount is dead.

@@ -1,6 +1,6 @@
 //! Watches a path without a mount, through the change feed of a remote cluster.
 
-use super::{EntryState, Rescan, Resolution, WatchSource, is_gone};
+use super::{EntrySource, EntryState, Rescan, Resolution, WatchSource, is_gone};
 use crate::cli::access::{FileAccess, RemoteTree};
 use crate::cli::print_error;
 use crate::client::{self, Changes};
@@ -79,7 +79,9 @@ impl WatchSource for RemoteSource {
             let client::ChangedPaths::At(paths) = update else {
                 return BTreeSet::from([Rescan::All]);
             };
-            if current != self.resolved {
+            // A link on the way may have been replaced by an equal one.
+            let given = Path::new("/").join(&self.path);
+            if current != self.resolved || paths.iter().any(|path| given.starts_with(path)) {
                 return BTreeSet::from([Rescan::All]);
             }
             let Some(resolved) = current else { continue };
@@ -91,17 +93,6 @@ impl WatchSource for RemoteSource {
         }
     }
 
-    fn stat(&self, at: &Path) -> io::Result<EntryState> {
-        let attributes = self.remote.files.look(at, false)?;
-        Ok(EntryState {
-            inode: attributes.ino.0,
-            mode: attributes.mode,
-            owner: (attributes.uid, attributes.gid),
-            ctime: (attributes.ctime.seconds(), attributes.ctime.nanoseconds().into()),
-            is_directory: attributes.is_directory(),
-        })
-    }
-
     fn is_being_written(&self, file: &Path) -> bool {
         let files = &self.remote.files;
         files.look(file, false).is_ok_and(|it| files.cluster().tree().is_being_written(it.ino))
@@ -110,9 +101,33 @@ impl WatchSource for RemoteSource {
     fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
         self.remote.files.read(file)
     }
+}
+
+impl EntrySource for RemoteSource {
+    fn stat(&self, at: &Path) -> io::Result<EntryState> {
+        self.remote.stat(at)
+    }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
-        let entries = self.remote.files.list(directory)?;
+        EntrySource::list(&self.remote, directory)
+    }
+}
+
+impl EntrySource for RemoteTree {
+    fn stat(&self, at: &Path) -> io::Result<EntryState> {
+        let attributes = self.files.look(at, false)?;
+        Ok(EntryState {
+            inode: attributes.ino.0,
+            mode: attributes.mode,
+            owner: (attributes.uid, attributes.gid),
+            ctime: (attributes.ctime.seconds(), attributes.ctime.nanoseconds().into()),
+            is_directory: attributes.is_directory(),
+            is_link: self.files.cluster().tree().symlink_target(attributes.ino).is_ok(),
+        })
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        let entries = self.files.list(directory)?;
         Ok(entries.into_iter().map(|entry| OsString::from_vec(entry.name)).collect())
     }
 }

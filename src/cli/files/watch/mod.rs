@@ -3,29 +3,43 @@
 //! A notification only says where to look. The watcher compares that part of the tree with its last
 //! snapshot and queues the differences. Events for the same path are merged while they wait, so
 //! intermediate states may be skipped but the final state is always reported.
+//!
+//! A watcher with a command records its result, and the version of the snapshot for which it has
+//! no events left (`recorder`). `keepfs watchers` and the status read that.
 
 mod contents;
+mod outcome;
 mod pacing;
-mod snapshot;
+mod recorder;
+pub(super) mod snapshot;
 
 use super::unfinished::{OPEN_FILE_DELAY, Unfinished};
 use crate::cli::access::TargetArgs;
 use crate::cli::access::watch::{Rescan, Resolution, WatchSource};
+use crate::cli::access::watchers::Place;
 use crate::cli::at;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
 use crate::cli::print_error;
+use crate::cluster::watchers::{self, Progress, Record};
 use crate::daemon::signals;
 use crate::error::Error;
-use crate::util::{escape, units};
+use crate::util::{escape, random, units};
 use contents::{Reported, SAVE_TIME};
+use outcome::Outcome;
 use pacing::{QuietPeriod, Retries, Retry};
+use recorder::Recorder;
 use snapshot::{ChangeKind, WatchSnapshot};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The most unreadable directories that fit into a record. With more, no version matches.
+const UNREAD_MAX: usize = 64;
 
 /// Print the changes to a path, or run a command for each change.
 ///
@@ -45,6 +59,9 @@ of the daemon. A file is reported when its writer closes it, or after 5 seconds 
 Watching a directory includes its entries; --recursive includes all levels. A rename is reported as
 a removal and a creation. Symbolic links are followed on the way to PATH but not below it. If such a
 link is replaced, all differences between its old and new target are reported.
+
+A failed command is a problem in `keepfs status` until it succeeds or the watch ends. `keepfs
+watchers` lists the results of all hosts, and can wait for them.
 
 Exit codes: 3 the cluster refuses this host permanently (revoked token, recovered cluster); 77 no
 mount or no permission; 126 the command cannot be executed; 127 the command was not found.
@@ -111,21 +128,28 @@ fn watch(mut args: Args) -> Result<u8, Error> {
     args.together |= args.quiet_period.is_some();
     let args = &args;
     let mut source = args.site.tree().watch(&args.path)?;
-    let mut watch = Watch::start(args.recursive, &mut *source)?;
+    let place = (!args.argv.is_empty()).then(|| args.site.place_of(&args.path).ok()).flatten();
+    let mut watch = Watch::start(args.recursive, place, &mut *source)?;
     match args.initial {
         true => watch.pending.iter_mut().for_each(|(_, what)| *what = ChangeKind::Present),
         false => _ = watch.take(0..watch.pending.len(), args, &*source),
     }
+    watch.recorder = watch.start_recorder(args);
 
     let mut quiet = QuietPeriod::new(args.quiet_period.unwrap_or_default(), args.max_wait);
     loop {
         let held_until = quiet.holds_until(Instant::now());
         if held_until.is_none() {
             let events = watch.take_finished(args, &mut *source)?;
+            if !events.is_empty() {
+                watch.record(true);
+            }
             if let Err(code) = watch.dispatch(args, events) {
                 return Ok(code);
             }
+            watch.note_pending(args, &mut *source)?;
         }
+        watch.record(false);
 
         for notification in source.wait(held_until.or_else(|| watch.next_dispatch())) {
             if watch.rescan(&notification, &mut *source)? {
@@ -150,6 +174,10 @@ struct Watch {
     /// Whether the pending events wait for their writers.
     is_held_back: bool,
     reported: Reported,
+    outcome: Outcome,
+    /// The watched path, if this watcher can have a record.
+    place: Option<Place>,
+    recorder: Option<Recorder>,
 }
 
 impl Watch {
@@ -157,7 +185,11 @@ impl Watch {
     ///
     /// A scan is discarded if a mount comes or goes meanwhile. This one is then repeated, or the
     /// next would report all entries as created.
-    fn start(recursive: bool, source: &mut dyn WatchSource) -> Result<Watch, Error> {
+    fn start(
+        recursive: bool,
+        place: Option<Place>,
+        source: &mut dyn WatchSource,
+    ) -> Result<Watch, Error> {
         loop {
             let mut watch = Watch {
                 resolved: None,
@@ -167,12 +199,66 @@ impl Watch {
                 unfinished: Unfinished::default(),
                 is_held_back: false,
                 reported: Reported::default(),
+                outcome: Outcome::default(),
+                place: place.clone(),
+                recorder: None,
             };
             watch.rescan(&Rescan::All, source)?;
             if source.is_stable() {
                 return Ok(watch);
             }
         }
+    }
+
+    /// Returns `None` if this watcher gets no record.
+    fn start_recorder(&self, args: &Args) -> Option<Recorder> {
+        let place = self.place.as_ref().filter(|_| !self.watches_records())?;
+        let record = Record {
+            path: place.in_tree.to_str()?.to_owned(),
+            recursive: args.recursive,
+            pid: std::process::id(),
+            command: xxh3_64(args.argv.join("\0".as_ref()).as_encoded_bytes()) as u16,
+            progress: self.progress(false),
+        };
+
+        let file = args.site.record_file(place, &random::suffix().ok()?);
+        record.has_valid_path().then(|| Recorder::start(file, record))?
+    }
+
+    /// Returns whether a write of the record would start the command again.
+    fn watches_records(&self) -> bool {
+        self.resolved.iter().flatten().any(|name| name == watchers::DIRECTORY)
+    }
+
+    fn progress(&self, is_running: bool) -> Progress {
+        let is_idle = !is_running && self.pending.is_empty();
+        Progress {
+            version: is_idle.then(|| self.snapshot.version()),
+            unread: self.snapshot.unread().iter().take(UNREAD_MAX).copied().collect(),
+            code: self.outcome.code,
+        }
+    }
+
+    fn record(&mut self, is_running: bool) {
+        let is_recorded = self.recorder.is_some() && !self.watches_records();
+        let progress = is_recorded.then(|| self.progress(is_running));
+
+        if let Some((recorder, progress)) = self.recorder.as_mut().zip(progress) {
+            recorder.offer(progress);
+        }
+    }
+
+    /// Tells the outcome which events wait. Those of a failed change may not all have arrived.
+    fn note_pending(&mut self, args: &Args, source: &mut dyn WatchSource) -> Result<(), Error> {
+        if args.together {
+            return Ok(());
+        }
+
+        if self.outcome.has_new_failure() {
+            self.rescan(&Rescan::All, source)?;
+        }
+        self.outcome.note_pending(self.pending.iter().map(|(part, _)| part));
+        Ok(())
     }
 
     /// Rescans the part of the tree that `notification` covers, and queues the differences.
@@ -184,12 +270,15 @@ impl Watch {
     ) -> Result<bool, Error> {
         let part = match notification {
             Rescan::All => {
+                let links =
+                    self.place.as_ref().map(|it| WatchSnapshot::links_on(&it.local, source));
                 self.resolved = match source.resolve()? {
                     Resolution::At(place) => Some(place),
                     Resolution::Missing => None,
                     // The mount is unavailable. Any differences are found when it returns.
                     Resolution::Unavailable => return Ok(false),
                 };
+                self.snapshot.set_links(links.unwrap_or_default());
                 Path::new("")
             }
             Rescan::At(path) => {
@@ -310,8 +399,12 @@ impl Watch {
 
     /// Runs the command for one event, and schedules a retry if it fails.
     fn run_for(&mut self, args: &Args, part: PathBuf, event: ChangeKind) -> Result<(), u8> {
-        let succeeded = run_command(&args.argv, &joined(&args.path, &part), event)?;
-        if !succeeded && let Some(delay) = args.retry {
+        let code = run_command(&args.argv, &joined(&args.path, &part), event)?;
+        self.outcome.note(&part, code, self.retries.next_due().is_some());
+
+        if code != 0
+            && let Some(delay) = args.retry
+        {
             self.retries.push(Retry { part, event, due: Instant::now() + delay });
         }
         Ok(())
@@ -355,16 +448,16 @@ fn print_event(path: &Path, event: ChangeKind, json: bool) -> Result<(), u8> {
     })
 }
 
-/// Runs the command and returns whether it succeeded. Returns `Err` with an exit code only if it
-/// cannot be started.
-fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<bool, u8> {
+/// Runs the command and returns its exit code, as a shell would. Returns `Err` with an exit code
+/// only if it cannot be started.
+fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<u8, u8> {
     let mut command = Command::new(&argv[0]);
     command.args(&argv[1..]).env("KEEPFS_EVENT", event.name()).env("KEEPFS_PATH", path);
     match signals::terminate_with_parent(&mut command).status() {
-        Ok(status) if status.success() => Ok(true),
+        Ok(status) if status.success() => Ok(0),
         Ok(status) => {
             print_error(format_args!("{}: the command failed ({status})", path.display()));
-            Ok(false)
+            Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8)
         }
         Err(error) => {
             let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_RUN };
@@ -377,7 +470,7 @@ fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::access::watch::EntryState;
+    use crate::cli::access::watch::{EntrySource, EntryState};
     use std::collections::BTreeSet;
 
     /// One file, on a host whose mounts change during the first scan.
@@ -391,20 +484,22 @@ mod tests {
             Ok(Resolution::At("/f".into()))
         }
 
-        fn is_stable(&self) -> bool {
-            self.scans > 1
-        }
-
-        fn stat(&self, _: &Path) -> io::Result<EntryState> {
-            Ok(EntryState { inode: 1, mode: 0, owner: (0, 0), ctime: (0, 0), is_directory: false })
-        }
-
         fn wait(&mut self, _: Option<Instant>) -> BTreeSet<Rescan> {
             BTreeSet::new()
         }
 
         fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
             Ok(Vec::new())
+        }
+    }
+
+    impl EntrySource for BusyHost {
+        fn is_stable(&self) -> bool {
+            self.scans > 1
+        }
+
+        fn stat(&self, _: &Path) -> io::Result<EntryState> {
+            EntryState::of_local(Path::new("/dev/null"))
         }
 
         fn list(&self, _: &Path) -> io::Result<Vec<OsString>> {
@@ -414,7 +509,7 @@ mod tests {
 
     #[test]
     fn the_first_snapshot_survives_a_change_of_the_mounts() {
-        let watch = Watch::start(false, &mut BusyHost { scans: 0 }).unwrap();
+        let watch = Watch::start(false, None, &mut BusyHost { scans: 0 }).unwrap();
         assert_eq!(watch.pending, [(PathBuf::new(), ChangeKind::Created)]);
     }
 }

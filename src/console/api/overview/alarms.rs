@@ -123,6 +123,7 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
         Kind::DiskFilling => "disk",
         Kind::ObserverMissing => "observer",
         Kind::Job | Kind::LockHolder | Kind::UnsafeLock | Kind::UnsavedFile => "job",
+        Kind::Watcher => "job",
         Kind::Clock => "clock",
         Kind::TreeFull | Kind::TreeFilling | Kind::LimitReached => "limit",
         Kind::Backup | Kind::BackupLost | Kind::KeyExposed | Kind::Recovery => "backup",
