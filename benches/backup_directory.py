@@ -168,6 +168,7 @@ class Cluster:
         self.mount(name).mkdir(parents=True)
         inherited = {key: it for key, it in os.environ.items() if not key.startswith("KEEPFS_")}
         environment = inherited | {
+            "KEEPFS_NOTIFY": "off",
             "KEEPFS_LOG": "error",
             "KEEPFS_RUN": str(home / "run"),
             "KEEPFS_TREE_BACKUP": "0s",

@@ -5,6 +5,7 @@
 # Usage: benches/backup_scale.sh KEEPFS [nodes] [snapshots] [stream]
 # NODES and SNAPSHOTS list the sizes, of which the first is the base. RESTIC names that program.
 set -euo pipefail
+export KEEPFS_NOTIFY=off
 keepfs=$(realpath "$1")
 parts=${*:2}
 work=$(mktemp -d)

@@ -25,7 +25,7 @@ PLACES = {"": [], ", in a container": ["unshare", "--pid", "--fork"]}
 SET_UP = """
 ip link set lo up
 (umask 077; $0 key >key)
-$0 serve --config /dev/null --name a --data a.data --key key --listen 127.0.0.1:7411 \
+KEEPFS_NOTIFY=off $0 serve --config /dev/null --name a --data a.data --key key --listen 127.0.0.1:7411 \
     --bootstrap a=127.0.0.1:7411 --mount $PWD/a &
 until mkdir a/lock/job; do kill -0 $!; sleep 0.2; done
 $0 mount --state b.data $($0 token --role observer --at a.data) $PWD/b &

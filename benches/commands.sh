@@ -7,6 +7,7 @@
 # with its data in $TMPDIR. After three rounds to warm up, the commands take turns in $ROUNDS rounds.
 # Prints their median times, with the start of the process.
 set -euo pipefail
+export KEEPFS_NOTIFY=off
 if [ $$ != 1 ]; then
     work=$(mktemp -d)
     trap 'chattr -i "$work"/k/? 2>/dev/null || :; rm -rf --one-file-system "$work"' EXIT

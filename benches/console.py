@@ -129,6 +129,7 @@ def main(program: str, entries: str = "300000") -> None:
     console, zookeeper = free_address(), free_address()
     with tempfile.TemporaryDirectory() as directory:
         os.environ.update(KEEPFS_RUN=f"{directory}/run", KEEPFS_TREE_BACKUP="0s")
+        os.environ.update(KEEPFS_NOTIFY="off")
         data, mount = f"{directory}/data", f"{directory}/mount"
         options = ["--data", data, "--http", console, "--zookeeper", zookeeper]
         with subprocess.Popen([program, "up", mount, *options]) as replica:

@@ -30,6 +30,7 @@ class Replica:
     def __init__(self, program: str, directory: Path, history: str):
         self.program, self.mount = program, directory / "mount"
         self.environment = os.environ | {
+            "KEEPFS_NOTIFY": "off",
             "KEEPFS_HISTORY": history,
             "KEEPFS_RUN": str(directory / "run"),
             "KEEPFS_LOG": "error",

@@ -30,6 +30,7 @@ REPLICAS = {"a": "127.0.0.1:7411", "b": "127.0.0.1:7412", "c": "127.0.0.1:7413"}
 GROUPS = {"driver": "Driver", "disk": "Disk", "fuse": "FUSE", "": "Others"}
 # Heartbeats are rare, and a daemon under valgrind reaches no timeout.
 SETTINGS = {
+    "KEEPFS_NOTIFY": "off",
     "KEEPFS_HEARTBEAT": "2s",
     "KEEPFS_ELECTION_TIMEOUT": "8s",
     "KEEPFS_VISIBILITY_TIMEOUT": "5s",

@@ -36,6 +36,7 @@ class Host:
         self.mount = directory / "mount"
         self.data = directory / "data"
         self.environment = {"KEEPFS_LOG": "error"} | os.environ | {
+            "KEEPFS_NOTIFY": "off",
             "KEEPFS_PERSISTENT_MOUNT": "true",
             "KEEPFS_RUN": str(directory / "run"),
             "KEEPFS_TREE_BACKUP": "0s",

@@ -99,7 +99,7 @@ class System:
 
     def start(self, host: int) -> None:
         enter(host)
-        environment = self.environment | {"PATH": os.environ["PATH"]}
+        environment = self.environment | {"PATH": os.environ["PATH"], "KEEPFS_NOTIFY": "off"}
         with open(f"{host}.log", "w") as log:
             command = self.command(host)
             self.servers[host] = subprocess.Popen(command, env=environment, stdout=log, stderr=log)

@@ -7,6 +7,7 @@
 # data in $TMPDIR. After one round to warm up, the systems take turns in $ROUNDS rounds. $ROWS selects
 # workloads. Prints the median times in milliseconds, and the median of each round's ratios.
 set -euo pipefail
+export KEEPFS_NOTIFY=off
 if [ $$ != 1 ]; then
     work=$(mktemp -d)
     trap 'chattr -i "$work"/*.k/? 2>/dev/null || :; rm -rf --one-file-system "$work"' EXIT

@@ -15,6 +15,8 @@
 //! - Undo records: 128 MiB more than the tree's size. The history then starts anew.
 //! - History requests of a mount: 4 per user and 16 in all, and 16 for root (EBUSY); 32 lines of
 //!   output each
+//! - Messages about problems: One per problem. Ten leave in a minute, and 64 commands of strategies
+//!   run at once. A replica carries 8 problems each of 32 observers.
 //! - Lines for standard error: 1 MiB. Further lines are dropped and counted.
 //! - Membership requests: 64 on the leader
 //! - Entries whose visibility peers await: 65,536. The heartbeat reports those that were dropped.

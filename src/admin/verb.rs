@@ -83,6 +83,7 @@ verbs! {
     MemberTransfer = "member.transfer",
     Mount = "mount",
     MountList = "mount.list",
+    NotifyTest = "notify.test",
     Sessions = "sessions",
     Status = "status",
     TokenIssue = "token.issue",

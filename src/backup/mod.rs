@@ -101,7 +101,7 @@ pub mod rest;
 mod restic;
 pub mod restore;
 pub mod run;
-mod shell;
+pub(crate) mod shell;
 #[cfg(feature = "testing")]
 mod stepping;
 pub mod store;
@@ -244,6 +244,11 @@ impl Backup {
         inspect::register_service(&bulk, &backup);
         free::register_service(&bulk, &backup);
         Ok(backup)
+    }
+
+    /// Returns the `notify` commands of the strategies, with what each is to be told.
+    pub(crate) fn subscriptions(&self) -> run::status::subscriptions::SharedSubscriptions {
+        self.runs.as_ref().map(|runs| runs.subscriptions.clone()).unwrap_or_default()
     }
 
     /// Returns the client in whose session backups run, if they do.

@@ -26,13 +26,14 @@ const PIPEFAIL: &str = "if (set -o pipefail) 2>/dev/null; then set -o pipefail; 
 const UNPROTECT: &str = "{ read -r _oom </proc/self/oom_score_adj && [ $_oom -lt 0 ] && \
                          echo 0 >/proc/self/oom_score_adj; unset _oom; } 2>/dev/null; ";
 /// Prefixes of environment variables that commands do not inherit: the bucket's credentials, the
-/// cluster's tokens and key, and the daemon's channels to systemd.
-const PRIVATE_VARIABLES: [&str; 9] = [
+/// cluster's tokens and key, `notify` with its URLs, and the daemon's channels to systemd.
+const PRIVATE_VARIABLES: [&str; 10] = [
     "AWS_",
     "KEEPFS_BUCKET",
     "KEEPFS_CLUSTER",
     "KEEPFS_JOIN",
     "KEEPFS_KEY",
+    "KEEPFS_NOTIFY",
     "KEEPFS_TOKEN",
     "CREDENTIALS_DIRECTORY",
     "NOTIFY_SOCKET",

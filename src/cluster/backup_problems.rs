@@ -9,6 +9,7 @@
 //! It exists while the node has a snapshot and a problem. It counts only if root owns it, and while
 //! that version and that `status` are unchanged.
 
+use super::health::notifications::Urgency;
 use crate::tree::{Ino, Kind, Tree};
 use crate::util::escape;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,14 @@ pub(crate) struct BackupAdvice {
     /// The replica or observer whose return ends the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absent_host: Option<String>,
+    /// The node's host, unless the node is private.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// Stays the same while the problem lasts, even if its message changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    #[serde(default)]
+    pub urgency: Urgency,
 }
 
 impl BackupAdvice {
@@ -63,7 +72,16 @@ impl BackupAdvice {
 
     fn plain(message: String) -> BackupAdvice {
         let remedy = "read `keepfs backup status NODE`".to_owned();
-        BackupAdvice { message, remedy, lost: false, exposes_key: false, absent_host: None }
+        BackupAdvice {
+            message,
+            remedy,
+            lost: false,
+            exposes_key: false,
+            absent_host: None,
+            host: None,
+            topic: None,
+            urgency: Urgency::default(),
+        }
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Status {
     #[serde(default)]
     pub reached: Vec<ReachedLimit>,
     pub members: Vec<MemberStatus>,
-    /// One message for each backup alarm, and for each node with another problem.
+    /// One message for each backup alarm and failed backup, and for each node with another problem.
     #[serde(default)]
     pub alarms: Vec<String>,
 

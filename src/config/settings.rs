@@ -125,6 +125,10 @@ settings! {
     /// A PEM file with the TLS certificate, chain and private key for `restic_listen`. Without it,
     /// the server accepts only local clients, because passwords would be sent in clear text.
     restic_certificate: Option<PathBuf> = None, example "\"/etc/keepfs-restic.pem\"";
+    /// The shell command that is told when a problem of `keepfs status` begins or ends, or "off".
+    /// It gets the text on standard input, and the facts in KEEPFS_SUBJECT and other variables. At
+    /// most 4096 bytes. Default: a mail to root, if /usr/sbin/sendmail exists.
+    notify: Option<String> = None, example "'mail -s \"$KEEPFS_SUBJECT\" ops@example.org'";
     /// The filter for the log on standard error: error, warn, info, debug or trace, overall or per
     /// module ("info,keepfs::mount=debug"). Use raft=info for the details of each election.
     log: String = "info,raft=warn,raft_engine=error,rustic_core=error".to_owned();

@@ -26,6 +26,7 @@ const CRATES: [&str; 12] = [
 ];
 /// A nonexistent relative path of at least this many bytes may be a pasted secret.
 const SECRET_BYTES: usize = 32;
+const NOTIFY_BYTES_MAX: usize = 4096;
 
 impl Config {
     /// Checks the range of every setting and the constraints between them.
@@ -47,6 +48,7 @@ impl Config {
         problems.check(&["location"], self.location.as_deref().map_or(Ok(()), check_location));
         problems.check(&["bootstrap", "name", "listen", "advertise"], self.check_bootstrap());
         problems.check(&["log"], check_log(&self.log));
+        problems.check(&["notify"], self.notify.as_deref().map_or(Ok(()), check_notify));
         self.check_history(problems);
         self.check_zookeeper(problems);
         self.check_http(problems);
@@ -240,6 +242,15 @@ fn check_log(filters: &str) -> Result<(), String> {
             let levels = "off, error, warn, info, debug or trace";
             return Err(format!("log: {level:?} is not a log level; write {levels}"));
         }
+    }
+    Ok(())
+}
+
+fn check_notify(command: &str) -> Result<(), String> {
+    if command.trim().is_empty() || command.len() > NOTIFY_BYTES_MAX || command.contains('\0') {
+        return Err(format!(
+            "notify must be \"off\", or a command of 1 to {NOTIFY_BYTES_MAX} bytes"
+        ));
     }
     Ok(())
 }

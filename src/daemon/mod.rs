@@ -15,6 +15,7 @@ mod log_queue;
 pub(crate) mod logging;
 pub(crate) mod loopback;
 pub(crate) mod malloc_trim;
+mod notify;
 pub(crate) mod reload;
 pub(crate) mod renewal;
 mod sd_notify;
@@ -188,6 +189,7 @@ fn serve(
             zookeeper.listener(),
             zookeeper.offer.clone(),
             settings.shared(),
+            notify::Notifier::new(node, &backup, &settings.current),
         )?;
         backup.start_abandoned_hooks()?;
 

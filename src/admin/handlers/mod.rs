@@ -150,6 +150,7 @@ pub fn dispatch(verb: Verb, request: &AdminRequest<'_>) -> HandlerResult {
         Verb::MemberTransfer => member::transfer(request),
         Verb::Mount => mount::mount(request),
         Verb::MountList => mount::list(request),
+        Verb::NotifyTest => status::send_test_message(request),
         Verb::Sessions => listing::sessions(request),
         Verb::Status => status::status(request),
         Verb::TokenIssue => token::issue(request),

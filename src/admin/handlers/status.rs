@@ -9,6 +9,12 @@ pub fn status(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(Status::examine(request.node))
 }
 
+pub fn send_test_message(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
+    let monitor = request.node.health_source().ok_or("the daemon is still starting".to_owned())?;
+    monitor.send_test_message()?;
+    Ok(Value::Null)
+}
+
 /// Returns whether this replica has a quorum. Unlike [`status`], remote hosts may ask for it.
 pub fn has_quorum(request: &AdminRequest<'_>) -> Result<Value, AdminError> {
     to_json(request.node.status().quorum)

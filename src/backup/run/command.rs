@@ -22,14 +22,19 @@ use crate::backup::strategy::task::Task;
 use crate::backup_api::streams::{StoredStream, describe_failure, wait};
 use crate::error::Error;
 use rustix::event::PollFlags;
-use std::io::{ErrorKind, Read};
-use std::process::{Child, ExitStatus, Stdio};
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::FileExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use stderr_excerpt::StderrExcerpt;
 
 /// The size of each read from the command's output, in bytes.
 const READ_BYTES: usize = 128 << 10;
+/// The variable of a hook that becomes its standard input. That is how a text reaches an observer.
+pub(crate) const INPUT_VARIABLE: &str = "KEEPFS_INPUT";
 
 /// A function that takes the next part of a command's output.
 pub type Output<'a> = &'a mut dyn FnMut(Vec<u8>) -> Result<(), Error>;
@@ -120,20 +125,44 @@ pub fn hook(
     stop_grace: Duration,
     limit: Option<Duration>,
 ) -> Result<(), Error> {
-    let mut shell = shell(node, command);
-    shell.envs(env.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = shell.spawn().map_err(Error::file("run", command))?;
-    let errors = StderrExcerpt::capture(&mut child);
-    match wait_with_timeout(&mut child, tally, stop_grace, limit)
-        .inspect_err(|_| kill(&mut child))?
-    {
-        Some(status) if status.success() => Ok(()),
-        Some(status) => Err(failure(node, command, status, &errors)),
-        None => {
-            kill(&mut child);
-            Err(Error::Backup(format!("`{command}` {}", timed_out(limit.unwrap_or_default()))))
-        }
+    match run_with_variables(shell(node, command), env, tally, stop_grace, limit)? {
+        Some((status, _)) if status.success() => Ok(()),
+        Some((status, errors)) => Err(failure(node, command, status, &errors)),
+        None => Err(Error::Backup(format!("`{command}` {}", timed_out(limit.unwrap_or_default())))),
     }
+}
+
+/// Runs a command like a [`hook`], and returns how it has ended, or `None` if it has timed out.
+pub(crate) fn run_with_variables(
+    mut shell: Command,
+    env: &[(&str, &str)],
+    tally: &ProgressTracker,
+    stop_grace: Duration,
+    limit: Option<Duration>,
+) -> Result<Option<(ExitStatus, StderrExcerpt)>, Error> {
+    for (name, value) in env {
+        match *name {
+            INPUT_VARIABLE => shell.stdin(in_memory(value).map_err(Error::file("pass", "a text"))?),
+            _ => shell.env(name, value),
+        };
+    }
+
+    shell.stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = shell.spawn().map_err(Error::file("run", shell.get_program()))?;
+    let errors = StderrExcerpt::capture(&mut child);
+
+    let status = wait_with_timeout(&mut child, tally, stop_grace, limit);
+    if !matches!(status, Ok(Some(_))) {
+        kill(&mut child);
+    }
+    Ok(status?.map(|status| (status, errors)))
+}
+
+/// Unlike a pipe, such a file needs no reader, and unlike others no space on a disk.
+fn in_memory(text: &str) -> io::Result<File> {
+    let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
+    file.write_all_at(text.as_bytes(), 0)?;
+    Ok(file)
 }
 
 /// Builds the error for a failed command from its exit status and its standard error.

@@ -24,7 +24,7 @@
 
 mod after_hooks;
 pub(crate) mod agent;
-mod command;
+pub(crate) mod command;
 mod deadline;
 pub(crate) mod deletion;
 pub(crate) mod guards;
@@ -79,6 +79,7 @@ use scheduler::watch::{Concern, WatchSet};
 use status::files::BackupDir;
 use status::history::History;
 use status::strategy_errors::WriteMode;
+use status::subscriptions::SharedSubscriptions;
 pub(crate) use status::summary::NodeStatus;
 pub use status::summary::{faults, last};
 
@@ -120,6 +121,7 @@ pub struct Runs {
     agents: Arc<Agents>,
     sender: Sender<Message>,
     after_hooks: Arc<AfterHooks>,
+    pub(super) subscriptions: SharedSubscriptions,
     threads: ThreadGroup,
     /// Fires when the scheduler has ended.
     drained: Shutdown,
@@ -165,6 +167,7 @@ impl Runs {
             sender.clone(),
         );
 
+        let subscriptions = scheduler.subscriptions.clone();
         let stop = sender.clone();
         threads.on_stop(move || drop(stop.send(Message::Stop)));
         let (running, drained) = Shutdown::channel();
@@ -182,6 +185,7 @@ impl Runs {
             agents,
             sender,
             after_hooks,
+            subscriptions,
             threads,
             drained,
             canceled_at: OnceLock::new(),

@@ -6,6 +6,7 @@
 mod filesystems;
 mod host;
 mod kernel;
+mod notifications;
 mod probes;
 mod restarts;
 
@@ -33,7 +34,7 @@ use std::process::ExitCode;
 /// entry there has side effects.
 ///
 /// Without DIR, or if DIR is in a keepfs mount: checks the cluster's members and this host's disk,
-/// clock, settings and kernel features.
+/// clock, settings and kernel features, and says where messages about problems go.
 ///
 /// The verdict and the problems of `keepfs status` are listed too. Exits with 1 if a line says
 /// WRONG or CRITICAL, or if a replica is unreachable or its disk is stalled.
@@ -52,6 +53,9 @@ pub struct Args {
     other: Option<PathBuf>,
     #[command(flatten)]
     at: AtArgs,
+    /// Have the replica send a test message, as it does for a problem.
+    #[arg(long, conflicts_with = "dir")]
+    test_notify: bool,
     /// Print the report as one JSON object.
     #[arg(long)]
     json: bool,
@@ -121,6 +125,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             findings.extend(kernel::examine());
         }
     }
+    if args.test_notify {
+        findings.push(notifications::test(&args.at)?);
+    }
+
     let is_healthy = findings.iter().all(|finding| finding.state != Severity::Wrong);
     let report = Report { keepfs: env!("BUILD_VERSION"), findings };
     let text = match args.json {

@@ -84,6 +84,13 @@ fn examine(tree: &Tree, JobFile { ino, name: job, is_public }: JobFile) -> Optio
     Some(FailedJob { run: is_public.then_some(run) })
 }
 
+impl FailedJob {
+    /// Returns `None` if its file is private.
+    pub fn name(&self) -> Option<&str> {
+        self.run.as_ref().map(|run| &*run.job)
+    }
+}
+
 impl fmt::Display for FailedJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(FailedRun { job, host, started, code }) = &self.run else {

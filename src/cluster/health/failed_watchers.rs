@@ -19,7 +19,7 @@ const HOSTS_MAX: usize = 8;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct FailedWatchers {
     /// `None` unless every user may see it, as every user may read the status.
-    path: Option<String>,
+    pub path: Option<String>,
     /// The first hosts by name.
     hosts: Vec<String>,
     host_count: usize,

@@ -10,6 +10,7 @@ pub(crate) mod failed_watchers;
 pub(crate) mod fingerprint;
 pub(crate) mod full_tree;
 mod host;
+pub(crate) mod notifications;
 pub(crate) mod observers;
 pub(crate) mod overdue_jobs;
 pub(crate) mod paths;
@@ -27,6 +28,7 @@ use crate::util::statvfs::statvfs;
 use bincode::{Decode, Encode};
 use failed_jobs::FailedJob;
 use failed_watchers::FailedWatchers;
+use notifications::{Facts, FailedNotification, Route};
 use observers::MissingObserver;
 use overdue_jobs::PeriodicJob;
 use serde::{Deserialize, Serialize};
@@ -49,6 +51,9 @@ pub(crate) trait HealthSource: Send + Sync {
 
     /// Returns the findings that concern only this host, also without waiting.
     fn host_facts(&self) -> HostFacts;
+
+    /// Sends a test message to the operator, and waits for the command.
+    fn send_test_message(&self) -> Result<(), crate::error::Error>;
 
     /// Renews the findings ahead of their interval.
     #[cfg(feature = "testing")]
@@ -96,6 +101,14 @@ pub(crate) struct Health {
     pub overdue_jobs: Vec<PeriodicJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_ensemble: Option<OldEnsemble>,
+    /// By replica, for those that can send messages.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub notify_routes: BTreeMap<String, Route>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_notifications: BTreeSet<FailedNotification>,
+    /// The problems that only one host can see, as the hosts have passed them on.
+    #[serde(skip)]
+    pub host_problems: Vec<Facts>,
     /// By replica, for those that have reported it.
     #[serde(skip)]
     pub listeners: BTreeMap<String, ListenerOffer>,

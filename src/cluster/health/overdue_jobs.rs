@@ -64,6 +64,11 @@ fn examine(tree: &Tree, JobFile { ino, name, is_public }: JobFile) -> Option<Per
 }
 
 impl PeriodicJob {
+    /// Returns `None` if its file is private.
+    pub fn name(&self) -> Option<&str> {
+        self.last.as_ref().map(|run| &*run.job)
+    }
+
     pub fn is_overdue(&self, now: jiff::Timestamp) -> bool {
         now.as_second() > self.overdue_after
     }

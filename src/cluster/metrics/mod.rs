@@ -89,15 +89,18 @@ impl HostMetrics {
         *self.health.lock() = Some(source);
     }
 
+    pub fn health_source(&self) -> Option<std::sync::Arc<dyn HealthSource>> {
+        self.health.lock().as_ref().and_then(Weak::upgrade)
+    }
+
     #[cfg(feature = "testing")]
     pub(crate) fn refresh_health(&self) {
-        let source = self.health.lock().as_ref().and_then(Weak::upgrade);
-        source.iter().for_each(|source| source.renew());
+        self.health_source().iter().for_each(|source| source.renew());
     }
 
     /// Returns the activity of a host without a log.
     pub fn activity(&self, round_trips: BTreeMap<ReplicaId, Duration>) -> Activity {
-        let source = self.health.lock().as_ref().and_then(Weak::upgrade);
+        let source = self.health_source();
         let health = source.as_ref().map(|source| source.health()).unwrap_or_default();
         let mut host = source.map(|source| source.host_facts()).unwrap_or_default();
         self.mounts.all().iter().for_each(|mount| mount.report(&mut host));

@@ -1,23 +1,27 @@
 //! What a health monitor has found.
 
+use super::host_problems::HostProblems;
 use super::mount_table::MountTable;
 use super::peer_faults::{PeerFaults, Position};
 use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::Status;
+use crate::cluster::health::notifications::{Facts, FailedNotification, Route};
 use crate::cluster::health::{
     AgentRefusal, BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health,
     HealthSource, HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::metrics::MetricSource;
+use crate::daemon::notify::Notifier;
+use crate::error::Error;
 use crate::report::problems;
 use crate::tree::Zxid;
 use crate::zookeeper::ListenerState;
 use crate::zookeeper::follow::former;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +45,12 @@ pub(super) struct Report {
     pub blocked_links: Vec<BlockedLink>,
     pub applied: Option<Zxid>,
     pub clones: Vec<ClonedHost>,
+    pub notify_route: Option<Route>,
+    #[serde(default)]
+    pub failed_notifications: BTreeSet<FailedNotification>,
+    /// Those of this replica, and of the observers that have called it.
+    #[serde(default)]
+    pub host_problems: Vec<Facts>,
 }
 
 struct Received {
@@ -56,6 +66,9 @@ pub(super) struct Findings {
     pub cluster: Arc<dyn Cluster>,
     pub wrong_key_file: Mutex<Option<WrongKeyFile>>,
     pub agent_refusal: AgentRefusal,
+    pub host_problems: Arc<HostProblems>,
+    /// `None` on an observer.
+    notifier: Option<Arc<Notifier>>,
     old_ensemble: Mutex<Option<OldEnsemble>>,
     name: String,
     /// How long a lock survives without a quorum: a lease, less a keep-alive and an election.
@@ -76,6 +89,7 @@ impl Findings {
         cluster: Arc<dyn Cluster>,
         mount: Option<PathBuf>,
         listener: Option<Listener>,
+        notifier: Option<Arc<Notifier>>,
     ) -> Findings {
         let status = cluster.status();
         Findings {
@@ -84,6 +98,8 @@ impl Findings {
             cluster,
             wrong_key_file: Mutex::default(),
             agent_refusal: AgentRefusal::default(),
+            host_problems: Arc::default(),
+            notifier,
             old_ensemble: Mutex::default(),
             mount,
             mount_table: Mutex::new(MountTable::open()),
@@ -177,6 +193,11 @@ impl HealthSource for Findings {
         self.refresh();
     }
 
+    fn send_test_message(&self) -> Result<(), Error> {
+        let none = || Error::Other("an observer sends no messages".into());
+        self.notifier.as_ref().ok_or_else(none)?.send_test()
+    }
+
     fn host_facts(&self) -> HostFacts {
         let closed_listener = match self.listener.as_ref().map(|it| it.lock().clone()) {
             Some(ListenerState::Retrying(reason)) => {
@@ -213,6 +234,9 @@ impl HealthSource for Findings {
             health.disks.extend(report.disk.clone());
             health.lost_mounts.extend(report.lost_mount.clone());
             health.wrong_key_files.extend(report.wrong_key_file.clone());
+            health.notify_routes.extend(report.notify_route.map(|it| (member.clone(), it)));
+            health.failed_notifications.extend(report.failed_notifications.iter().cloned());
+            health.host_problems.extend(report.host_problems.iter().cloned());
 
             let differs = own_keys.is_some_and(|own| *own != report.key_ids);
             health.rotating_key.extend((report.key_ids.len() > 1).then(|| member.clone()));

@@ -6,6 +6,7 @@
 //! in the tree (`registration`), which remembers the observer after it has gone.
 
 mod findings;
+mod host_problems;
 mod mount_table;
 mod peer_faults;
 mod registration;
@@ -14,6 +15,7 @@ mod tree_scan;
 
 pub(crate) use registration::Registration;
 
+use super::notify::Notifier;
 use crate::cluster::Cluster;
 use crate::cluster::health::{
     AgentRefusal, HealthSource, ListenerOffer, SharedSettings, WrongKeyFile,
@@ -22,6 +24,7 @@ use crate::error::Error;
 use crate::node::Node;
 use crate::util::threads::{Shutdown, ThreadGroup};
 use findings::{Findings, Listener};
+use host_problems::Lookout;
 use reports::Reporter;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -47,14 +50,18 @@ impl HealthMonitor {
         listener: Option<Listener>,
         offer: ListenerOffer,
         settings: SharedSettings,
+        notifier: Arc<Notifier>,
     ) -> Result<HealthMonitor, Error> {
-        let findings = Arc::new(Findings::new(Arc::new(node.clone()), mount, listener));
+        let cluster = Arc::new(node.clone());
+        let findings = Arc::new(Findings::new(cluster, mount, listener, Some(notifier.clone())));
         let monitor = HealthMonitor { findings, threads: Default::default(), registration: None };
         node.set_health_source(monitor.source());
         node.add_metrics(Arc::<Findings>::downgrade(&monitor.findings));
         reports::accept(node.bulk(), Arc::downgrade(&monitor.findings));
         registration::accept(node.bulk(), Arc::new(node.clone()));
         registration::accept_clones(node.bulk(), Arc::downgrade(&monitor.findings));
+        monitor.findings.host_problems.clone().accept(node.bulk());
+        notifier.start(&monitor.threads)?;
 
         let findings = Arc::clone(&monitor.findings);
         let shutdown = monitor.threads.shutdown().clone();
@@ -64,7 +71,7 @@ impl HealthMonitor {
             }
         })?;
 
-        let mut reporter = Reporter::new(node.clone(), offer, settings);
+        let mut reporter = Reporter::new(node.clone(), offer, settings, notifier);
         monitor.repeat(move |findings| {
             reporter.report(findings);
             INTERVAL
@@ -77,18 +84,25 @@ impl HealthMonitor {
         mount: PathBuf,
         listener: Option<Listener>,
     ) -> Result<HealthMonitor, Error> {
+        let cluster = registration.cluster.clone();
         let monitor = HealthMonitor {
-            findings: Arc::new(Findings::new(registration.cluster.clone(), Some(mount), listener)),
+            findings: Arc::new(Findings::new(cluster, Some(mount), listener, None)),
             threads: ThreadGroup::default(),
             registration: Some(registration.clone()),
         };
         registration.cluster.add_metrics(Arc::<Findings>::downgrade(&monitor.findings));
 
-        monitor.repeat(move |findings| match registration.update(findings) {
-            Ok(()) => INTERVAL,
-            Err(error) => {
-                log::debug!("cannot register this observer: {error}");
-                REGISTRATION_RETRY_DELAY
+        let mut lookout = Lookout::default();
+        monitor.repeat(move |findings| {
+            let registered = registration.update(findings);
+            lookout.tell(&*registration.cluster, &registration.dial);
+
+            match registered {
+                Ok(()) => INTERVAL,
+                Err(error) => {
+                    log::debug!("cannot register this observer: {error}");
+                    REGISTRATION_RETRY_DELAY
+                }
             }
         })
     }

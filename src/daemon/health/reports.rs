@@ -1,8 +1,10 @@
 //! Carries each replica's report to its peers, over a call that stays open.
 
 use super::findings::{Findings, REPORT_LIFETIME, Report};
+use super::host_problems::Lookout;
 use crate::cluster::health::{BlockedLink, ClonedHost, DiskSpace, ListenerOffer, SharedSettings};
 use crate::cluster::{Cluster, MemberStatus};
+use crate::daemon::notify::Notifier;
 use crate::node::Node;
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
@@ -21,12 +23,26 @@ pub(super) struct Reporter {
     node: Node,
     listener: ListenerOffer,
     settings: SharedSettings,
+    notifier: Arc<Notifier>,
+    lookout: Lookout,
     calls: BTreeMap<ReplicaId, Call>,
 }
 
 impl Reporter {
-    pub fn new(node: Node, listener: ListenerOffer, settings: SharedSettings) -> Reporter {
-        Reporter { node, listener, settings, calls: BTreeMap::new() }
+    pub fn new(
+        node: Node,
+        listener: ListenerOffer,
+        settings: SharedSettings,
+        notifier: Arc<Notifier>,
+    ) -> Reporter {
+        Reporter {
+            node,
+            listener,
+            settings,
+            notifier,
+            lookout: Lookout::default(),
+            calls: BTreeMap::new(),
+        }
     }
 
     /// Adds this replica's report to `findings`, and sends it to the reachable peers.
@@ -34,6 +50,8 @@ impl Reporter {
         let mut peers = self.node.status().members;
         peers.retain(|member| !member.is_self);
         let applied = self.node.tree().zxid();
+
+        self.lookout.poll(&self.node);
 
         let report = Report {
             blocked_links: peers.iter().flat_map(|peer| self.blocked_links(peer)).collect(),
@@ -49,6 +67,9 @@ impl Reporter {
             key_ids: self.node.bulk().keyring().ids(),
             listener: Some(self.listener.clone()),
             settings: self.settings.clone(),
+            notify_route: self.notifier.route(),
+            failed_notifications: self.notifier.failing(),
+            host_problems: [self.lookout.problems.clone(), findings.host_problems.all()].concat(),
         };
         findings.add_report(self.node.name(), report.clone());
         let report = Json(report);

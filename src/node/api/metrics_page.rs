@@ -17,6 +17,11 @@ impl Node {
         self.shared().published.metrics.host.set_health_source(source);
     }
 
+    /// Returns `None` until the daemon has started its health monitor.
+    pub(crate) fn health_source(&self) -> Option<std::sync::Arc<dyn HealthSource>> {
+        self.shared().published.metrics.host.health_source()
+    }
+
     #[cfg(feature = "testing")]
     pub(crate) fn refresh_health(&self) {
         self.shared().published.metrics.host.refresh_health();

@@ -51,6 +51,8 @@ key_rotation     - differing_keys ["b"]
 key_rotation     - rotating_key ["b"]
 recovery         - lost_tree "t@1"
 recovery         - rehearsal true
+notify           - failed_notifications [{"host":"b"}]
+notify           - failed_notifications [{"host":"b","node":"db\n"}]
 upgrade          - newer_binary "/usr/bin/keepfs"
 "#;
 

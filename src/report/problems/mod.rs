@@ -3,6 +3,7 @@
 //! [`find`] turns a status into the one list of problems. `keepfs status`, `keepfs doctor`,
 //! `/readyz`, the metrics and the console only filter and print that list.
 
+mod identity;
 mod keys;
 mod relations;
 mod replicas;
@@ -12,6 +13,7 @@ pub(crate) use replicas::{Margin, working_voters};
 
 use crate::cluster::following::FollowStatus;
 use crate::cluster::health::failed_watchers::FailedWatchers;
+use crate::cluster::health::notifications::Urgency;
 use crate::cluster::health::observers::MissingObserver;
 use crate::cluster::health::{DifferingSetting, DiskSpace, LostMount, SignalEffect};
 use crate::cluster::{BackupAdvice, MemberStatus, Status};
@@ -41,7 +43,15 @@ pub(crate) struct Problem {
     pub remedy: String,
     /// The host whose absence this problem reports.
     #[serde(skip)]
-    absent: Option<String>,
+    pub absent: Option<String>,
+    /// The host that has this problem, unless that is the cluster or the reporting host.
+    #[serde(skip)]
+    pub host: Option<String>,
+    /// What tells it from others of its kind on that host. By default, that is its message.
+    #[serde(skip)]
+    subject: Option<String>,
+    #[serde(skip)]
+    pub urgency: Urgency,
     /// What this problem waits for, if another one may report that.
     #[serde(skip)]
     pub awaits: Option<Awaited>,
@@ -100,6 +110,8 @@ pub(crate) enum Kind {
     /// The cluster is a copy, or its recovery is unfinished.
     Recovery,
     Upgrade,
+    /// A message about a problem cannot be sent.
+    Notify,
 }
 
 /// The answer to "is it fine?", with a monitoring plugin's exit code.
@@ -204,6 +216,9 @@ impl Kind {
             message: escape::line(message),
             remedy: escape::line(remedy),
             absent: None,
+            host: None,
+            subject: None,
+            urgency: Urgency::default(),
             awaits: None,
         }
     }
@@ -232,6 +247,7 @@ pub(crate) fn find(status: &Status) -> Vec<Problem> {
     add_limits(&mut found, status);
     add_work(&mut found, status);
     add_backups(&mut found, status);
+    add_notifications(&mut found, status);
 
     found.sort_by_key(|problem| Reverse(problem.severity));
     found
@@ -256,7 +272,11 @@ pub(crate) fn of_writes(status: &Status) -> Option<Problem> {
         Some(not_serving(format!("catching up: {lag} log entries behind")))
     } else if status.host.is_behind {
         let message = "catching up: this host is behind the cluster, and its reads and writes wait";
-        Some(Kind::NotServing.problem(message, "if this lasts, check this host's link and disk"))
+        Some(
+            Kind::NotServing
+                .problem(message, "if this lasts, check this host's link and disk")
+                .about(""),
+        )
     } else {
         status.session.is_none().then(|| not_serving("this host has no session with the cluster"))
     }
@@ -277,11 +297,11 @@ pub(crate) fn no_quorum(status: &Status) -> Problem {
 
 fn no_quorum_with(status: &Status, remedy: &str) -> Problem {
     let reason = status.reason.as_deref().unwrap_or("no leader is known");
-    Kind::NoQuorum.problem(format!("no quorum: {reason}"), remedy)
+    Kind::NoQuorum.problem(format!("no quorum: {reason}"), remedy).about("")
 }
 
 pub(crate) fn not_serving(reason: impl Display) -> Problem {
-    Kind::NotServing.problem(reason, "if this lasts, read this daemon's log")
+    Kind::NotServing.problem(reason, "if this lasts, read this daemon's log").about("")
 }
 
 pub(crate) fn unreachable(member: &MemberStatus) -> Problem {
@@ -314,15 +334,21 @@ fn of_member(status: &Status, member: &MemberStatus) -> Vec<Problem> {
         found.push(silent(status, member));
     } else if let Some(lag) = member.behind.filter(|lag| *lag > LAG_MAX) {
         let message = format!("replica {name} is {lag} log entries behind");
-        found.push(Kind::Lagging.problem(message, "if this lasts, check its disk and its link"));
+        found.push(
+            Kind::Lagging.problem(message, "if this lasts, check its disk and its link").on(name),
+        );
     }
 
     if let Some(off) = member.clock_off_secs.filter(|off| off.abs() > CLOCK_OFF_SECS_MAX) {
         let direction = if off > 0.0 { "ahead" } else { "behind" };
-        found.push(Kind::Clock.problem(
-            format!("clock of {name} is {:.1} s {direction}", off.abs()),
-            format!("enable NTP on {name} (`timedatectl set-ntp true`, or chrony)"),
-        ));
+        found.push(
+            Kind::Clock
+                .problem(
+                    format!("clock of {name} is {:.1} s {direction}", off.abs()),
+                    format!("enable NTP on {name} (`timedatectl set-ntp true`, or chrony)"),
+                )
+                .on(name),
+        );
     }
     found
 }
@@ -351,7 +377,7 @@ fn add_disks(found: &mut Vec<Problem>, status: &Status) {
         let is_own = stall.member == status.name && !status.is_of_observer();
         let kind = if is_own { Kind::OwnDiskStalled } else { Kind::DiskStalled };
         let remedy = format!("check the device and the kernel log on {}", stall.member);
-        found.push(kind.problem(stall, remedy));
+        found.push(kind.problem(stall, remedy).on(&stall.member));
     }
 
     for disk in status.health.disks.iter().filter(|disk| disk.filling) {
@@ -359,57 +385,73 @@ fn add_disks(found: &mut Vec<Problem>, status: &Status) {
         let space = format!("{} of {} free", ByteSize(*free_bytes), ByteSize(*size_bytes));
         let spool =
             spool_bytes.map(|it| format!(", and `backup` directories take {}", ByteSize(it)));
-        found.push(Kind::DiskFilling.problem(
-            format!("the disk of {member} is filling up: {space}{}", spool.unwrap_or_default()),
-            "free some space there: a replica stops when its log cannot grow",
-        ));
+        found.push(
+            Kind::DiskFilling
+                .problem(
+                    format!(
+                        "the disk of {member} is filling up: {space}{}",
+                        spool.unwrap_or_default()
+                    ),
+                    "free some space there: a replica stops when its log cannot grow",
+                )
+                .on(member),
+        );
     }
 }
 
 fn add_hosts(found: &mut Vec<Problem>, status: &Status) {
     for mount in &status.host.offline_mounts {
-        let problem = Kind::Offline.problem(mount, "reconnect this host to a quorum");
+        let problem =
+            Kind::Offline.problem(mount, "reconnect this host to a quorum").about(&mount.path);
         found.push(problem.awaiting(Some(Awaited::Quorum)));
     }
 
     for mount in &status.host.replaced_subtrees {
-        found.push(Kind::SubtreeReplaced.problem(mount, mount.remedy()));
+        found.push(Kind::SubtreeReplaced.problem(mount, mount.remedy()).about(&mount.path));
     }
 
     for file in &status.health.wrong_key_files {
         let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
-        found.push(Kind::KeyFile.problem(file, remedy));
+        found.push(Kind::KeyFile.problem(file, remedy).on(&file.host));
     }
 
     if !status.health.differing_keys.is_empty() {
         let others = status.health.differing_keys.join(", ");
-        found.push(Kind::KeyRotation.problem(
-            format!("the key file on {others} is at another step of a rotation"),
-            "copy the file that `keepfs key rotate` has changed last to every replica",
-        ));
+        found.push(
+            Kind::KeyRotation
+                .problem(
+                    format!("the key file on {others} is at another step of a rotation"),
+                    "copy the file that `keepfs key rotate` has changed last to every replica",
+                )
+                .about(""),
+        );
     } else if !status.health.rotating_key.is_empty() {
         found.push(Kind::KeyRotation.problem(
             format!("a key rotation is unfinished on {}", status.health.rotating_key.join(", ")),
             "take the remaining steps of `keepfs key rotate`, and run `keepfs key renew` on each \
              observer before the last; until then, the old key is trusted",
-        ));
+        ).about(""));
     }
 
     // An observer has these from the replica whose view of the members it has taken.
     let lender = status.members.iter().find(|it| it.is_self && status.is_of_observer());
     let reporter = lender.map_or(&status.name, |member| &member.name);
     for DifferingSetting { host, setting } in &status.health.differing_settings {
-        found.push(Kind::Setting.problem(
-            format!("the setting {setting} differs between {reporter} and {host}"),
-            "give every replica the same value, and restart it",
-        ));
+        found.push(
+            Kind::Setting
+                .problem(
+                    format!("the setting {setting} differs between {reporter} and {host}"),
+                    "give every replica the same value, and restart it",
+                )
+                .about(setting),
+        );
     }
 
     for LostMount { host, path } in &status.health.lost_mounts {
         let is_own = *host == status.name && !status.mounted;
         let kind = if is_own { Kind::OwnMountLost } else { Kind::MountLost };
         let message = format!("the mount of {host} at {path} is lost");
-        found.push(kind.problem(message, "restart its daemon"));
+        found.push(kind.problem(message, "restart its daemon").on(host).about(path));
     }
 
     for MissingObserver { host, path, record } in &status.health.missing_observers {
@@ -417,7 +459,7 @@ fn add_hosts(found: &mut Vec<Problem>, status: &Status) {
             format!("observer {host} ({path}) is missing"),
             format!("start or reconnect it; if it is retired, remove {record} in the tree"),
         );
-        found.push(problem.of_absent(host));
+        found.push(problem.of_absent(host).about(path));
     }
 
     for clone in &status.health.clones {
@@ -439,16 +481,20 @@ fn add_hosts(found: &mut Vec<Problem>, status: &Status) {
 fn add_zookeeper(found: &mut Vec<Problem>, status: &Status) {
     if let Some(listener) = &status.host.closed_listener {
         let remedy = "free the port, or give this host another one and restart it";
-        found.push(Kind::ClosedListener.problem(listener, remedy));
+        found.push(Kind::ClosedListener.problem(listener, remedy).about(""));
     }
 
     if let Some(ensemble) = &status.health.old_ensemble {
-        found.push(Kind::OldEnsemble.problem(ensemble, "disable ZooKeeper's service on its hosts"));
+        found.push(
+            Kind::OldEnsemble
+                .problem(ensemble, "disable ZooKeeper's service on its hosts")
+                .about(""),
+        );
     }
 
     if let Some(message) = status.tree.following.as_ref().and_then(FollowStatus::problem) {
         let remedy = "if this lasts, check the ensemble and read the log of keepfs's leader";
-        found.push(Kind::Following.problem(message, remedy));
+        found.push(Kind::Following.problem(message, remedy).about(""));
     }
 }
 
@@ -460,7 +506,7 @@ fn add_limits(found: &mut Vec<Problem>, status: &Status) {
     for (limit, percent) in &status.tree.tree_percent {
         if *percent >= NEARLY_FULL_PERCENT && !status.tree.full_tree.contains(limit) {
             let message = format!("the tree is at {percent}% of its limit on {}", limit.name());
-            found.push(Kind::TreeFilling.problem(message, limit.remedy()));
+            found.push(Kind::TreeFilling.problem(message, limit.remedy()).about(limit.name()));
         }
     }
 
@@ -475,7 +521,7 @@ fn add_limits(found: &mut Vec<Problem>, status: &Status) {
             message,
             "check the program whose change was refused; this warning ends after an hour, or when \
              the tree's own limit is raised",
-        ));
+        ).about(&reached.limit));
     }
 }
 
@@ -494,11 +540,11 @@ fn add_work(found: &mut Vec<Problem>, status: &Status) {
 
         let awaited = (holders[0].effect == SignalEffect::Stopped).then_some(Awaited::Quorum);
         let problem = Kind::LockHolder.problem(message, "check that its work gets done");
-        found.push(problem.awaiting(awaited));
+        found.push(problem.awaiting(awaited).about(holders[0].lock.as_deref().unwrap_or_default()));
     }
 
     for lock in &status.host.unsafe_locks {
-        found.push(Kind::UnsafeLock.problem(lock, lock.remedy()));
+        found.push(Kind::UnsafeLock.problem(lock, lock.remedy()).about(&lock.path));
     }
 
     for file in &status.host.unsaved_files {
@@ -511,29 +557,46 @@ fn add_work(found: &mut Vec<Problem>, status: &Status) {
     }
 
     for job in &status.health.overdue_jobs {
-        found.push(Kind::Job.problem(job, job.remedy()));
+        found.push(Kind::Job.problem(job, job.remedy()).about(format!("overdue {:?}", job.name())));
     }
 
     for job in &status.health.failed_jobs {
-        found.push(Kind::Job.problem(job, "correct it, and run it with `keepfs once --retry`"));
+        found.push(
+            Kind::Job
+                .problem(job, "correct it, and run it with `keepfs once --retry`")
+                .about(format!("failed {:?}", job.name())),
+        );
     }
 
     for watchers in &status.health.failed_watchers {
-        found.push(Kind::Watcher.problem(watchers, FailedWatchers::REMEDY));
+        found.push(
+            Kind::Watcher
+                .problem(watchers, FailedWatchers::REMEDY)
+                .about(format!("{:?}", watchers.path)),
+        );
     }
 }
 
-fn add_backups(found: &mut Vec<Problem>, status: &Status) {
-    for advice in BackupAdvice::current(&status.tree.backup_advice, &status.alarms) {
-        let kind = match advice {
-            BackupAdvice { lost: true, .. } => Kind::BackupLost,
-            BackupAdvice { exposes_key: true, .. } => Kind::KeyExposed,
-            _ => Kind::Backup,
-        };
+pub(crate) fn of_backup(advice: BackupAdvice) -> Problem {
+    let kind = match advice {
+        BackupAdvice { lost: true, .. } => Kind::BackupLost,
+        BackupAdvice { exposes_key: true, .. } => Kind::KeyExposed,
+        _ => Kind::Backup,
+    };
 
-        let problem = kind.problem(format!("backup of {}", advice.message), advice.remedy);
-        found.push(problem.awaiting(advice.absent_host.map(Awaited::Host)));
-    }
+    let problem = kind.problem(format!("backup of {}", advice.message), advice.remedy);
+    let problem = Problem {
+        host: advice.host.map(escape::line),
+        subject: advice.topic,
+        urgency: advice.urgency,
+        ..problem
+    };
+    problem.awaiting(advice.absent_host.map(Awaited::Host))
+}
+
+fn add_backups(found: &mut Vec<Problem>, status: &Status) {
+    let advice = BackupAdvice::current(&status.tree.backup_advice, &status.alarms);
+    found.extend(advice.into_iter().map(of_backup));
 
     if let Some(snapshot) = &status.tree.lost_tree {
         found.push(Kind::Recovery.problem(
@@ -548,6 +611,16 @@ fn add_backups(found: &mut Vec<Problem>, status: &Status) {
     if status.tree.rehearsal {
         let remedy = "delete it after the trial, and do not use it in production";
         found.push(Kind::Recovery.problem(Status::REHEARSAL, remedy));
+    }
+}
+
+fn add_notifications(found: &mut Vec<Problem>, status: &Status) {
+    for failure in &status.health.failed_notifications {
+        let host = &failure.host;
+        let remedy = format!("read the log of {host}, and correct the cause; keepfs keeps trying");
+
+        let problem = Kind::Notify.problem(failure, remedy);
+        found.push(if failure.node.is_some() { problem } else { problem.on(host) });
     }
 }
 

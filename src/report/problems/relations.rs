@@ -19,7 +19,7 @@ impl Problem {
     }
 
     pub(super) fn of_absent(self, host: &str) -> Problem {
-        Problem { absent: Some(host.to_owned()), ..self }
+        Problem { absent: Some(host.to_owned()), ..self.on(host) }
     }
 
     /// Returns whether the message has every command of the remedy, and there is one.

@@ -70,14 +70,14 @@ pub(super) fn add(found: &mut Vec<Problem>, status: &Status) {
             found.push(problem.of_absent(name));
         } else if status.health.stuck_replicas.contains(name) && seems_to_work(status, member) {
             let message = format!("replica {name} answers, but applies no changes");
-            found.push(Kind::Lagging.problem(message, "if this lasts, read its log"));
+            found.push(Kind::Lagging.problem(message, "if this lasts, read its log").on(name));
         } else if status.health.slow_replicas.contains(name) && seems_to_work(status, member) {
             found.push(Kind::Lagging.problem(
                 format!(
                     "replica {name} is behind, and needs longer to catch up than a lock survives"
                 ),
                 "stop no other replica until it has caught up; if this lasts, check its link",
-            ));
+            ).on(name));
         }
     }
 }

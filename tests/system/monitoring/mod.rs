@@ -1,6 +1,7 @@
 //! Tests of the metrics, the alert rules, the Grafana dashboard and JSON logs.
 
 mod json_logs;
+mod notify;
 mod page;
 mod prometheus;
 mod warnings;

@@ -14,7 +14,7 @@ const LAST_LINE_BYTES: usize = 2000;
 /// The command's own children may keep standard error open indefinitely.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) struct StderrExcerpt(Receiver<String>);
+pub(crate) struct StderrExcerpt(Receiver<String>);
 
 impl StderrExcerpt {
     /// Drains the child's standard error on a background thread.
@@ -31,10 +31,15 @@ impl StderrExcerpt {
         StderrExcerpt(receiver)
     }
 
+    /// Returns both ends, once the command has ended.
+    pub fn text(&self) -> String {
+        self.0.recv_timeout(CLOSE_TIMEOUT).unwrap_or_default()
+    }
+
     /// Returns the last line, once the command has ended. Every user may see that, so the others go
     /// only to the log: they can hold the passwords of a script with `set -x`.
     pub fn report(&self, node: &str) -> String {
-        let text = self.0.recv_timeout(CLOSE_TIMEOUT).unwrap_or_default();
+        let text = self.text();
         let last = text.trim().lines().last().unwrap_or_default();
         let last = &last[last.ceil_char_boundary(last.len().saturating_sub(LAST_LINE_BYTES))..];
         if last == text.trim() {

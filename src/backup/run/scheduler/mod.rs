@@ -31,6 +31,7 @@ use super::status::files::{BackupDir, Node};
 use super::status::health::Verdict;
 use super::status::history::HISTORY;
 use super::status::record::Survey;
+use super::status::subscriptions::{SharedSubscriptions, Subscription};
 use super::status::{alarms, pause, render};
 use crate::backup::catalog::Catalog;
 use crate::backup::gc::prune::Pruner;
@@ -133,6 +134,9 @@ pub struct Scheduler {
     agenda: Agenda,
     /// The coordinator's verdict on each node, as of its last visit.
     verdicts: BTreeMap<String, (Node, Verdict)>,
+    /// The `notify` commands that the coordinator runs, by node, as of those visits.
+    subscribed: BTreeMap<String, Vec<Subscription>>,
+    pub(super) subscriptions: SharedSubscriptions,
     /// `Some` while this replica is the coordinator.
     alarms: Option<alarms::Publisher>,
     /// The state of the cluster as of the last change of a copy.
@@ -191,6 +195,8 @@ impl Scheduler {
             touched: BTreeSet::new(),
             agenda: Agenda::default(),
             verdicts: BTreeMap::new(),
+            subscribed: BTreeMap::new(),
+            subscriptions: SharedSubscriptions::default(),
             alarms: None,
             survey,
             aborted: BTreeMap::new(),

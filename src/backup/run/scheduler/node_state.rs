@@ -9,6 +9,7 @@ use crate::backup::run::requests::reply::RunReply;
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::run::status::history::{HISTORY, History, INTERRUPTED};
 use crate::backup::run::status::render;
+use crate::backup::run::status::subscriptions::Subscription;
 use crate::backup::strategy::task::Task;
 use crate::tree::Ino;
 use jiff::{Timestamp, Zoned};
@@ -40,8 +41,8 @@ pub struct NodeState {
     host: Host,
     /// The reason why the connected observer may not run the node.
     pub refusal: Option<String>,
-    /// The alarms that the node's observer has been told about.
-    pub notified: Vec<String>,
+    /// The `notify` commands that the node's observer runs.
+    pub subscriptions: Vec<Subscription>,
 }
 
 /// The place where a node's commands run and its files are.
@@ -106,7 +107,7 @@ impl NodeState {
             stream_hooks: Arc::default(),
             host: Host::Absent,
             refusal: None,
-            notified: Vec::new(),
+            subscriptions: Vec::new(),
         };
         state.history.prunes.reclaimed.get_or_insert_with(|| Timestamp::now().to_string());
         state.record_interruption();

@@ -4,18 +4,13 @@ use super::Scheduler;
 use super::node_state::{Host, NodeState};
 use super::watch::Concern;
 use crate::backup::catalog::newest_first;
-use crate::backup::model::progress::ProgressTracker;
-use crate::backup::run::agent::Hook;
 use crate::backup::run::status::files::Node;
-use crate::backup::run::status::health::Alarm;
 use crate::backup::run::status::history::{HISTORY, HostIdentity};
 use crate::backup::run::status::pause;
 use crate::backup::strategy::Fault;
 use crate::backup::strategy::task::Task;
 use crate::error::Error;
 use crate::tree::{Command, LOST_HISTORY, is_tree_node_name};
-use crate::util::escape;
-use crate::util::threads;
 
 impl Scheduler {
     /// Claims the nodes of the connected observers. Keeps those of a lost one until the end of its
@@ -118,40 +113,5 @@ impl Scheduler {
             return Ok(());
         }
         pause::hold(&self.backup_dir, node)
-    }
-
-    /// Has an observer run the `notify` commands that no replica may run, for each new alarm.
-    pub(super) fn notify_on_observer(&mut self, node: &Node, alarms: &[Alarm]) {
-        let Some(owned) = self.owned.get_mut(&node.name) else { return };
-        let Some(agent) = owned.agent() else { return };
-
-        // The alarms file decides when an alarm is notified, as it does on a replica.
-        let published = Vec::from_iter(alarms.iter().filter(|alarm| alarm.is_published));
-        let messages = published.iter().map(|alarm| alarm.message.clone()).collect();
-        let notified = std::mem::replace(&mut owned.notified, messages);
-        for alarm in published.into_iter().filter(|it| !notified.contains(&it.message)) {
-            let Some(task) = &alarm.notifier else { continue };
-            let Some(command) = &task.strategy.notify else { continue };
-            if self.backup_dir.notifies_from_replica(node, task)
-                || self.backup_dir.0.tree().is_rehearsal()
-            {
-                continue;
-            }
-            let line = alarm.line(&node.name);
-            let limit = task.strategy.timeouts.hook;
-            let hook = Hook { limit, ..Hook::new(command, &[("KEEPFS_ALARM", &line)]) };
-            let (agent, node) = (agent.clone(), node.name.clone());
-            let run = move || {
-                if let Err(error) = agent.hook(&node, hook, &ProgressTracker::default()) {
-                    log::error!(
-                        "backup of {}: cannot report an alarm: {error}",
-                        escape::line(node)
-                    );
-                }
-            };
-            if let Err(error) = threads::spawn_child("backup alarm", run) {
-                log::error!("{error}");
-            }
-        }
     }
 }

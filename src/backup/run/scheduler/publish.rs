@@ -10,6 +10,7 @@ use crate::backup::run::status::history::{HISTORY, OwnerReport, format_local};
 use crate::backup::run::status::matrix;
 use crate::backup::run::status::record::NodeRecord;
 use crate::backup::run::status::sheet::StatusSheet;
+use crate::backup::run::status::subscriptions::{Subscription, Subscriptions};
 use crate::backup::run::status::task_status::ABORTED;
 use crate::backup::strategy::Fault;
 use crate::backup::strategy::task::Task;
@@ -60,8 +61,9 @@ impl Scheduler {
 
         self.run_stream_hooks(node, &record);
         let verdict = record.verdict(now);
+        let subscribe = |agent| Subscription::all(&self.backup_dir, node, &verdict, Some(&agent));
+        owned.subscriptions = owned.agent().map(subscribe).unwrap_or_default();
         self.write_status(node, &record, &verdict, now);
-        self.notify_on_observer(node, &verdict.alarms);
     }
 
     fn write_status(
@@ -107,11 +109,24 @@ impl Scheduler {
         let now = Timestamp::now();
         let record = self.survey.record(&node);
         let verdict = record.verdict(now);
+        let subscriptions = Subscription::all(&self.backup_dir, &node, &verdict, None);
+        self.subscribed.insert(node.name.clone(), subscriptions);
 
         if !record.host_state.runs_backups() && self.backup_dir.is_orphan(&node) {
             self.write_status(&node, &record, &verdict, now);
         }
         self.verdicts.insert(node.name.clone(), (node, verdict));
+    }
+
+    /// Gives the daemon's notifier the `notify` commands that this replica serves.
+    pub(super) fn publish_subscriptions(&self, is_coordinator: bool) {
+        let of_coordinator = || self.subscribed.values().flatten().cloned().collect();
+        let of_observers = self.owned.values().flat_map(|owned| owned.subscriptions.clone());
+
+        *self.subscriptions.lock() = Subscriptions {
+            of_coordinator: is_coordinator.then(of_coordinator),
+            of_observers: of_observers.collect(),
+        };
     }
 
     /// Writes the alarms of all nodes, or hands that duty over.

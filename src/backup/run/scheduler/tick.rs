@@ -25,6 +25,7 @@ impl Scheduler {
         }
         if !self.has_caught_up || self.backup_dir.0.session().is_none() {
             self.touched.insert(Concern::Everything);
+            self.publish_subscriptions(false);
             return;
         }
 
@@ -60,9 +61,11 @@ impl Scheduler {
             }
 
             self.verdicts.remove(&name);
+            self.subscribed.remove(&name);
             node.into_iter().filter(|_| is_coordinator).for_each(|node| self.judge(node));
         }
         self.publish_alarms(is_coordinator);
+        self.publish_subscriptions(is_coordinator);
     }
 
     /// Returns the nodes that a change concerns. Takes and publishes a new survey if it needs one.

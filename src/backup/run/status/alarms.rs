@@ -1,24 +1,21 @@
 //! Publishes the alarms in the verdicts on all nodes.
 //!
 //! The coordinator does it, because the host that should have made the backups may be down. It
-//! lists them in `/backup/alarms`, and runs the strategy's `notify` command once for each. Two
-//! more files give `keepfs status` the nodes' other problems, and the remedies. Each node also gets
-//! a copy of its own problems (`node_problems`).
+//! lists them in `/backup/alarms`. Two more files give `keepfs status` the nodes' other problems,
+//! and the remedies. Each node also gets a copy of its own problems (`node_problems`).
 
 use super::files::{BackupDir, Node};
-use super::health::{Alarm, Condition, Onset, Verdict};
+use super::health::{Alarm, Condition, FailedRun, Onset, Verdict};
 use super::node_problems;
 use super::remedy::Remedy;
-use crate::backup::model::progress::ProgressTracker;
-use crate::backup::run::command::hook;
+use crate::cluster::health::notifications::Urgency;
 use crate::cluster::{ALARMS_MAX, BackupAdvice, UNHEALTHY};
 use crate::error::Error;
 use crate::tree::{Ino, TREE_NODE};
 use crate::util::escape;
-use crate::util::threads;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The file in `/backup` that lists the open alarms, one per line.
 const ALARMS: &str = "alarms";
@@ -48,8 +45,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Writes the open alarms and the other problems of the nodes. Logs and notifies the alarms
-    /// that are new.
+    /// Writes the open alarms and the other problems of the nodes. Logs the alarms that are new.
     ///
     /// Returns when the next alarm begins if nothing changes before then.
     pub fn publish<'a>(
@@ -90,14 +86,12 @@ impl Publisher {
                 let line = alarm.line(&node.name);
                 if !published.contains(&line) {
                     log::error!("backup of {line}");
-                    notify(backup_dir, node, alarm);
                 }
                 full_alarms += &format!("{line}\n");
-                let shown = if shows_causes(backup_dir, node) { line } else { private_line(node) };
-                own.push(advice(node, verdict, shown, alarm.remedy));
+                own.push(alarm_advice(backup_dir, node, verdict, alarm));
             }
 
-            let other = other_problem(backup_dir, node, verdict);
+            let other = other_problems(backup_dir, node, verdict);
             alarms.extend(own.iter().cloned());
             others.extend(other.clone());
             own.extend(other);
@@ -134,10 +128,60 @@ fn write_lists(
     advised
 }
 
-/// Returns the worst problem of a node that is not an open alarm.
-fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Option<BackupAdvice> {
+/// Returns the worst problem of a node that is not an open alarm, and each backup that has failed.
+fn other_problems(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Vec<BackupAdvice> {
+    let failures =
+        verdict.failed_runs.iter().map(|it| failure_advice(backup_dir, node, verdict, it));
+
+    let mut all = Vec::from_iter(worst_problem(backup_dir, node, verdict));
+    all.extend(failures);
+    all.dedup_by(|one, other| one.topic == other.topic);
+    all
+}
+
+pub(super) fn failure_advice(
+    backup_dir: &BackupDir,
+    node: &Node,
+    verdict: &Verdict,
+    run: &FailedRun,
+) -> BackupAdvice {
+    let (cause, task) = match shows_causes(backup_dir, node) {
+        true => (&*run.message, &*run.task),
+        false => (PRIVATE_CAUSE, ""),
+    };
+    let message = escape::message(format!("{}: {cause}", node.name));
+
+    let urgency = if run.is_postponed { Urgency::Explained } else { Urgency::AtOnce };
+    BackupAdvice {
+        urgency,
+        ..advice(backup_dir, node, verdict, message, run.remedy, &format!("failed {task}"))
+    }
+}
+
+pub(super) fn alarm_advice(
+    backup_dir: &BackupDir,
+    node: &Node,
+    verdict: &Verdict,
+    alarm: &Alarm,
+) -> BackupAdvice {
+    let (message, task) = match shows_causes(backup_dir, node) {
+        true => (alarm.line(&node.name), alarm.task.as_deref()),
+        false => (private_line(node), None),
+    };
+    advice(backup_dir, node, verdict, message, alarm.remedy, task.unwrap_or_default())
+}
+
+/// Returns `None` if that is a failed backup, or if there are only alarms.
+fn worst_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Option<BackupAdvice> {
     let problem = |cause: &str, remedy| {
-        advice(node, verdict, escape::message(format!("{}: {cause}", node.name)), remedy)
+        advice(
+            backup_dir,
+            node,
+            verdict,
+            escape::message(format!("{}: {cause}", node.name)),
+            remedy,
+            "",
+        )
     };
 
     // The tree's node is made by its first backup, which is then under way.
@@ -152,7 +196,8 @@ fn other_problem(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Opti
     let worst = (verdict.failures.iter().chain(&verdict.notices))
         .filter(|it| it.remedy.is_some())
         .filter(|it| verdict.alarms.iter().all(|alarm| alarm.message != it.message))
-        .min_by_key(|it| it.remedy != Some(Remedy::ReplaceData))?;
+        .min_by_key(|it| it.remedy != Some(Remedy::ReplaceData))
+        .filter(|it| verdict.failed_runs.iter().all(|run| run.message != it.message))?;
     let cause = match shows_causes(backup_dir, node) {
         true => &worst.message,
         false => PRIVATE_CAUSE,
@@ -181,7 +226,16 @@ fn has_public_status(backup_dir: &BackupDir, node: &Node) -> bool {
             .is_none_or(|ino| tree.has_mode_bits(ino, 0o044))
 }
 
-fn advice(node: &Node, verdict: &Verdict, message: String, remedy: Remedy) -> BackupAdvice {
+/// `detail` tells the problem from others of the node with the same remedy. It must be public.
+fn advice(
+    backup_dir: &BackupDir,
+    node: &Node,
+    verdict: &Verdict,
+    message: String,
+    remedy: Remedy,
+    detail: &str,
+) -> BackupAdvice {
+    let topic = xxh3_64(format!("{}/{}/{detail}", node.name, remedy.describe("")).as_bytes());
     let absent_host = match remedy {
         Remedy::StartHost => verdict.host.clone(),
         Remedy::CompleteCopies => verdict.absent_holder.clone(),
@@ -190,6 +244,9 @@ fn advice(node: &Node, verdict: &Verdict, message: String, remedy: Remedy) -> Ba
 
     BackupAdvice {
         absent_host,
+        host: verdict.host.clone().filter(|_| shows_causes(backup_dir, node)),
+        topic: Some(format!("{topic:016x}")),
+        urgency: Urgency::AfterAMinute,
         message,
         remedy: remedy.describe(&node.name),
         lost: remedy == Remedy::ReplaceData,
@@ -215,27 +272,4 @@ fn write_list(backup_dir: &BackupDir, name: &str, text: &str) -> Result<(), Erro
 
     let mode = if name == FULL_ALARMS { 0o600 } else { 0o644 };
     backup_dir.put_with_mode(Ino::BACKUP, name, text.as_bytes(), mode)
-}
-
-/// Runs the alarm's `notify` command on a background thread, if it has one that a replica may run.
-fn notify(backup_dir: &BackupDir, node: &Node, alarm: &Alarm) {
-    let Some(task) = &alarm.notifier else { return };
-    let Some(command) = task.strategy.notify.clone() else { return };
-    if !backup_dir.notifies_from_replica(node, task) || backup_dir.0.tree().is_rehearsal() {
-        return;
-    }
-
-    let limit = task.strategy.timeouts.hook;
-    let line = alarm.line(&node.name);
-    let node = node.name.clone();
-    let run = move || {
-        let variables = [("KEEPFS_ALARM", &*line)];
-        let tally = ProgressTracker::default();
-        if let Err(error) = hook(&node, &command, &variables, &tally, Duration::ZERO, limit) {
-            log::error!("backup of {node}: cannot report an alarm: {error}");
-        }
-    };
-    if let Err(error) = threads::spawn_child("backup alarm", run) {
-        log::error!("{error}");
-    }
 }

@@ -202,7 +202,7 @@ impl BackupDir {
     }
 
     /// Like [`BackupDir::put`], with the mode that a new file gets.
-    pub(super) fn put_with_mode(
+    pub(crate) fn put_with_mode(
         &self,
         directory: Ino,
         name: &str,

@@ -26,6 +26,10 @@ pub(crate) struct Verdict {
     pub health: Health,
     /// The findings that make the node `failed`.
     pub failures: Vec<Finding>,
+    /// Those of them that say that a task's last backup has failed.
+    pub failed_runs: Vec<FailedRun>,
+    /// The tasks that have a `notify` command.
+    pub notifiers: Vec<Task>,
     /// The open alarms.
     pub alarms: Vec<Alarm>,
     /// The alarms that open later if nothing changes.
@@ -49,6 +53,15 @@ pub(crate) struct Finding {
     pub remedy: Option<Remedy>,
 }
 
+pub(crate) struct FailedRun {
+    /// The task's id.
+    pub task: String,
+    pub message: String,
+    pub remedy: Remedy,
+    /// Whether a planned stop of keepfs has ended it, and the scheduler will run it again.
+    pub is_postponed: bool,
+}
+
 /// A finding for which an operator is called.
 pub(crate) struct Alarm {
     /// It must not change while the alarm is open, or the alarm is notified again.
@@ -57,6 +70,8 @@ pub(crate) struct Alarm {
     pub onset: Onset,
     /// Whether `/backup/alarms` lists it.
     pub is_published: bool,
+    /// The id of the task that is late, unless it concerns the whole node.
+    pub task: Option<String>,
     /// The task whose `notify` command reports it.
     pub notifier: Option<Task>,
 }
@@ -91,6 +106,20 @@ impl Verdict {
         let failures = self.failures.iter().map(of_finding);
         let alarms = self.alarms.iter().map(|alarm| problem(ProblemKind::Alarm, &alarm.message));
         failures.chain(alarms).chain(self.notices.iter().map(of_finding)).collect()
+    }
+}
+
+impl FailedRun {
+    fn of(TaskState { task, record }: &TaskState) -> Option<FailedRun> {
+        let why = record.failed.as_ref()?;
+        let is_scheduled = task.strategy.period.is_some() && !task.is_of_streams();
+
+        Some(FailedRun {
+            task: task.id(),
+            message: format!("{}: {why}", task.name),
+            remedy: if task.is_of_streams() { Remedy::Store } else { Remedy::RunAgain },
+            is_postponed: is_scheduled && why.contains("keepfs is stopping"),
+        })
     }
 }
 
@@ -150,6 +179,8 @@ impl NodeRecord {
         Verdict {
             health,
             failures,
+            failed_runs: self.failed_runs(),
+            notifiers: self.notifiers().cloned().collect(),
             alarms,
             pending,
             notices,
@@ -158,6 +189,15 @@ impl NodeRecord {
             host: self.host.clone(),
             absent_holder: self.absent_holder(),
         }
+    }
+
+    fn failed_runs(&self) -> Vec<FailedRun> {
+        self.tasks.iter().filter(|_| !self.is_deleted).filter_map(FailedRun::of).collect()
+    }
+
+    fn notifiers(&self) -> impl Iterator<Item = &Task> {
+        let all = self.reviewed.iter().map(|it| &it.task).chain(&self.declared);
+        all.filter(|task| task.strategy.notify.is_some())
     }
 
     fn absent_holder(&self) -> Option<String> {
@@ -271,10 +311,9 @@ impl Review<'_> {
 
     fn tasks(&mut self) {
         let record = self.record;
-        for TaskState { task, record } in &record.tasks {
-            if let Some(why) = &record.failed {
-                let remedy = if task.is_of_streams() { Remedy::Store } else { Remedy::RunAgain };
-                self.fail(ProblemKind::Run, format!("{}: {why}", task.name), remedy);
+        for state @ TaskState { task, record } in &record.tasks {
+            if let Some(FailedRun { message, remedy, .. }) = FailedRun::of(state) {
+                self.fail(ProblemKind::Run, message, remedy);
             }
             if let Some(warning) = &record.warning {
                 self.notice(ProblemKind::Snapshot, format!("{}: {warning}", task.name));
@@ -451,10 +490,10 @@ impl Review<'_> {
     /// Adds an alarm of `task`. One of the whole node is notified by the first task that can.
     fn alarm(&mut self, message: String, remedy: Remedy, onset: Onset, task: Option<&Task>) {
         let record = self.record;
-        let mut all = record.reviewed.iter().map(|it| &it.task).chain(&record.declared);
-        let notifier = task.or_else(|| all.find(|task| task.strategy.notify.is_some())).cloned();
+        let notifier = task.or_else(|| record.notifiers().next()).cloned();
+        let task = task.map(Task::id);
 
-        let mut alarm = Alarm { message, remedy, onset, is_published: false, notifier };
+        let mut alarm = Alarm { message, remedy, onset, is_published: false, task, notifier };
         alarm.is_published = record.published_alarms.contains(&alarm.line(&record.name));
         self.alarms.push(alarm);
     }

@@ -48,6 +48,7 @@ impl Child {
             // The default settings file belongs to this host's own daemon.
             command.args(["--config", "/dev/null"]);
         }
+        command.env("KEEPFS_NOTIFY", "off");
         zookeeper::configure(replica, &mut command);
         let line = shell_line(&command);
         // Use a separate process group, so that Ctrl-C reaches only the playground, which then

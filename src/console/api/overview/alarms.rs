@@ -113,6 +113,7 @@ fn alarm(problem: Problem, related_to: Option<usize>) -> Alarm {
         | Kind::ClosedListener
         | Kind::OldEnsemble
         | Kind::Setting
+        | Kind::Notify
         | Kind::TooFewReplicas
         | Kind::Clone
         | Kind::KeyRotation

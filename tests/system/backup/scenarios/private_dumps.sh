@@ -96,4 +96,4 @@ equal "$found" ''
 chmod 755 $nodes/secret
 backup run secret >>run.log
 soon as 1001 grep hunter1 o/backup/alarms
-equal "$(grep -o 'hunter.' told | xargs)" 'hunter1 hunter2'
+equal "$(grep -c hunter told) $(wc -l <told)" '0 2'
