@@ -20,9 +20,9 @@ use super::run::status::pause;
 use super::transfer::peers::Peer;
 use crate::error::Error;
 use crate::peers::rpc::bulk::Bulk;
-use protocol::{Request, Step};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use steps::{Request, Step};
 
 /// What the operator is asked to confirm.
 #[derive(Serialize, Deserialize)]
@@ -158,7 +158,7 @@ impl<'a> Freeing<'a> {
         Ok(())
     }
 
-    fn ask(&self, peer: &Peer, step: Step) -> protocol::Outcome {
+    fn ask(&self, peer: &Peer, step: Step) -> steps::Outcome {
         let node = self.node.name.clone();
         let request =
             Request { node, repository: self.repository, is_deleted: self.is_deleted, step };

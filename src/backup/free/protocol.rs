@@ -1,14 +1,12 @@
 //! The call with which one replica has another take a step of `keepfs backup free`.
 
-use super::steps;
+use super::steps::{self, Outcome, Request};
 use crate::backup::access::Denial;
-use crate::backup::file_id::FileId;
 use crate::backup::transfer::peers::Peer;
 use crate::backup::{Backup, keepalive};
 use crate::peers::identity::Role;
 use crate::peers::rpc::bulk::Bulk;
 use crate::peers::rpc::call::{Call, Endpoint, Json};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,32 +14,6 @@ use std::time::Duration;
 /// `None` is a keep-alive.
 const SERVICE: Endpoint<Json<Request>, Option<Json<Outcome>>> =
     Endpoint::new("backup-free", Duration::from_secs(20));
-
-#[derive(Serialize, Deserialize)]
-pub struct Request {
-    pub node: String,
-    pub repository: FileId,
-    /// Whether the whole node goes.
-    pub is_deleted: bool,
-    pub step: Step,
-}
-
-#[derive(Clone, Copy, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Step {
-    /// Fails if the node is being read or written.
-    Check,
-    /// Does the same, and then deletes what waits.
-    Sweep,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct Progress {
-    pub freed_bytes: u64,
-    pub waiting_bytes: u64,
-}
-
-pub type Outcome = Result<Progress, String>;
 
 /// Registers the service. It serves calls until `backup` is dropped.
 pub fn register_service(bulk: &Bulk, backup: &Arc<Backup>) {

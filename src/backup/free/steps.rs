@@ -1,11 +1,12 @@
 //! What each replica does with its own copy for `keepfs backup free`.
 
-use super::protocol::{Outcome, Progress, Request, Step};
 use crate::backup::Backup;
 use crate::backup::error::error_text;
+use crate::backup::file_id::FileId;
 use crate::backup::store::Store;
 use crate::backup_api::backups::Space;
 use crate::error::Error;
+use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
 /// How long a node must be in use before a step is refused. Background checks take less.
@@ -13,6 +14,32 @@ const PATIENCE: Duration = Duration::from_secs(4);
 /// A copy of files out of `snapshots/` has none open between two of them.
 const BROWSING_GAP: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    pub node: String,
+    pub repository: FileId,
+    /// Whether the whole node goes.
+    pub is_deleted: bool,
+    pub step: Step,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Fails if the node is being read or written.
+    Check,
+    /// Does the same, and then deletes what waits.
+    Sweep,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Progress {
+    pub freed_bytes: u64,
+    pub waiting_bytes: u64,
+}
+
+pub type Outcome = Result<Progress, String>;
 
 pub fn take(backup: &Backup, request: &Request) -> Outcome {
     try_step(backup, request).map_err(|error| error_text(&error))

@@ -1,10 +1,10 @@
 //! What only a scan of a whole repository tells. The reconciler makes it, so that a report on a
 //! node reads no file.
 
-use super::overview::format_day;
 use crate::backup::catalog::{Catalog, newest_first};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind};
+use crate::backup::model::manifest::timestamp;
 use crate::backup::read::fetch::obsolete_packs;
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
@@ -114,4 +114,9 @@ fn last_written(
         }
     }
     Ok(times)
+}
+
+/// Formats seconds since the epoch as a UTC date, such as `2026-12-24`.
+pub fn format_day(at: u64) -> String {
+    timestamp(Timestamp::from_second(at as i64).unwrap_or_default())[..10].to_owned()
 }

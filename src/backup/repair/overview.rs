@@ -5,7 +5,7 @@ use super::copy_survey::CopySurvey;
 use crate::backup::catalog::Catalog;
 use crate::backup::engine::Engine;
 use crate::backup::file_id::FileId;
-use crate::backup::model::manifest::{Manifest, timestamp};
+use crate::backup::model::manifest::Manifest;
 use crate::backup::repository::Repository;
 use crate::backup::store::Residency;
 use crate::backup::transfer::peers::{BucketStatus, CopyStatus, Location};
@@ -293,9 +293,4 @@ pub(crate) fn last_good(
         }
     }
     Ok((None, failures))
-}
-
-/// Formats seconds since the epoch as a UTC date, such as `2026-12-24`.
-pub fn format_day(at: u64) -> String {
-    timestamp(Timestamp::from_second(at as i64).unwrap_or_default())[..10].to_owned()
 }

@@ -172,7 +172,7 @@ pub(crate) fn referenced_files(
     entries.into_iter().rev().map(|entry| (entry.name, entry.line)).collect()
 }
 
-/// Returns the settings of each entry, in the order of [`parse_tasks`], without the overridden ones.
+/// Returns the settings in force for each entry, in the order of [`parse_tasks`].
 pub(super) fn origins(text: &[u8], find: &dyn Fn(&str) -> Option<Vec<u8>>) -> Vec<Vec<Origin>> {
     let of_entry = |entry: Entry| {
         let own = entry.settings.unwrap_or_default();

@@ -1,6 +1,5 @@
 //! What a report says of a snapshot or a node in a list that follows it, where 0.1.9 expects that.
 
-use super::nodes::Space;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -18,6 +17,14 @@ pub(crate) struct Annotation {
     /// Only a node has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub space: Option<Space>,
+}
+
+/// The space that a node takes on one replica.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Space {
+    pub stored_bytes: u64,
+    /// The part that waits for the grace period.
+    pub waiting_bytes: u64,
 }
 
 /// An annotation in a report, in whose encoding it takes no bytes.

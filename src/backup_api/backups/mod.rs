@@ -9,13 +9,13 @@ mod contents;
 mod nodes;
 mod snapshot_list;
 
-pub(crate) use annotation::{Annotated, Annotation, SentSeparately};
+pub(crate) use annotation::{Annotated, Annotation, SentSeparately, Space};
 pub(crate) use contents::{
     Change, ChangeKind, CompareQuery, Comparison, Content, Download, DownloadInfo, FileInfo,
     FilePage,
 };
 pub(crate) use nodes::{
-    CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary, Space,
+    CopyReport, Health, NodeList, NodeReport, Problem, ProblemKind, Progress, RunSummary,
     TaskReport,
 };
 pub(crate) use snapshot_list::{Outcome, Retention, SnapshotList, SnapshotReport, Source};

@@ -3,7 +3,7 @@
 use super::annotation::{Annotated, Annotation, SentSeparately};
 use super::snapshot_list::{Outcome, Source};
 use bincode::{Decode, Encode};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 
 /// The nodes, the least healthy first.
 #[derive(Clone, Encode, Decode, Serialize)]
@@ -49,14 +49,6 @@ pub(crate) struct NodeReport {
     pub runs_truncated: bool,
     #[serde(serialize_with = "only_space")]
     pub space: SentSeparately,
-}
-
-/// The space that a node takes on one replica.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Space {
-    pub stored_bytes: u64,
-    /// The part that waits for the grace period.
-    pub waiting_bytes: u64,
 }
 
 fn only_space<S: Serializer>(annotation: &SentSeparately, to: S) -> Result<S::Ok, S::Error> {

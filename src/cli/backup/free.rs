@@ -81,7 +81,7 @@ fn confirm(node: &str, plan: &FreePlan) -> Result<bool, Error> {
 
     let what = if plan.is_deleted { "the whole node" } else { "the pruned data of" };
     let question = format!(
-        "delete {what} {node} for good, with {} snapshots, to free up to {} on each replica?",
+        "delete {what} {node} for good, with {} snapshots, to free about {} on each replica?",
         plan.snapshots.len(),
         ByteSize(plan.waiting_bytes)
     );

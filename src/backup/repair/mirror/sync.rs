@@ -25,7 +25,7 @@ use crate::backup::file_id::{FileId, FileKind};
 use crate::backup::io::throttle::Throttled;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::credentials::KeyFileKind;
-use crate::backup::repair::overview::format_day;
+use crate::backup::repair::copy_survey::format_day;
 use crate::backup::repository::Repository;
 use crate::backup::store::Store;
 use crate::backup::store::ledger::now;
