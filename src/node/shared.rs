@@ -1,10 +1,10 @@
 //! The state shared by a node's threads: its services, the tree, its queues and what it publishes.
 
 use super::client_state::ClientState;
+use super::foreign_callers::Callers;
 use super::history::History;
 use super::metrics::Metrics;
 use super::queues::{Job, Queues};
-use super::startup::lost_disk::Callers;
 use super::{NodeConfig, SessionCallback, clock};
 use crate::cluster::LimitHits;
 use crate::cluster::disk_stalls::DiskStall;

@@ -13,7 +13,6 @@ use crate::error::Error;
 use crate::node::shared::Shared;
 use crate::tree::BackupOrigin;
 use log::{info, warn};
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -22,27 +21,11 @@ use std::time::{Duration, Instant};
 /// How long a replica listens before it bootstraps. Members dial once a second.
 const LISTENING_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a member counts as running after its call.
-const CALL_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The file in the data directory that tells the first start that no other host has the key.
 const NEW_KEY_FILE: &str = "new-key";
 /// The file in the data directory that says why the replica was stopped.
 const REFUSED_FILE: &str = "refused";
-
-/// The name and time of the latest caller from each other cluster.
-#[derive(Default)]
-pub(crate) struct Callers(BTreeMap<u128, (String, Instant)>);
-
-impl Callers {
-    /// Records a call, and returns another running member of the same cluster.
-    fn record(&mut self, cluster: u128, name: &str, now: Instant) -> Option<String> {
-        self.0.retain(|_, (_, called_at)| now < *called_at + CALL_LIFETIME);
-
-        let (previous, _) = self.0.insert(cluster, (name.to_owned(), now))?;
-        (previous != name).then_some(previous)
-    }
-}
 
 /// Spares the first start in `data` the listening, because its key has just been generated.
 pub(crate) fn note_new_key(data: &Path) -> Result<(), Error> {
@@ -130,28 +113,5 @@ pub(super) fn check_not_stopped(data: &Path) -> Result<(), Error> {
         Ok(reason) => Err(Error::Refused(reason)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(Error::file("read", file)(error)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_two_running_members_of_one_cluster_count() {
-        let start = Instant::now();
-        let mut callers = Callers::default();
-
-        for (second, cluster, name, other) in [
-            (0, 1, "b", None),
-            (1, 1, "b", None),
-            (2, 2, "c", None),
-            (11, 1, "c", None),
-            (12, 2, "c", None),
-            (20, 1, "b", Some("c")),
-        ] {
-            let found = callers.record(cluster, name, start + Duration::from_secs(second));
-            assert_eq!(found.as_deref(), other, "at {second} s");
-        }
     }
 }
