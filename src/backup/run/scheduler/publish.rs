@@ -59,10 +59,11 @@ impl Scheduler {
             self.agenda.visit_soon(&node.name);
         }
 
-        self.run_stream_hooks(node, &record);
         let verdict = record.verdict(now);
         let subscribe = |agent| Subscription::all(&self.backup_dir, node, &verdict, Some(&agent));
         owned.subscriptions = owned.agent().map(subscribe).unwrap_or_default();
+
+        self.run_stream_hooks(node, &record);
         self.write_status(node, &record, &verdict, now);
     }
 
