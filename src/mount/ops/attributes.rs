@@ -9,7 +9,6 @@ use crate::mount::history::is_history_inode;
 use crate::mount::is_virtual;
 use crate::mount::kernel::attr::{self, TTL_NONE};
 use crate::mount::kernel::errno;
-use crate::mount::oversized::TOO_BIG;
 use crate::mount::{Caller, Mount, control};
 use crate::procfs::programs::Trait;
 use crate::tree::{Attributes, Command, Ino, Kind, Refusal, SET_ID, SessionId, SetAttributes};
@@ -156,8 +155,7 @@ impl Mount {
 
         let handle = fh.and_then(|fh| self.core.handles.get(fh));
         if self.spool.refuses(caller, ino, handle.as_deref(), size) {
-            self.spool.note_cut(ino);
-            self.core.note_if_oversized(caller, ino, TOO_BIG);
+            self.spool.note_refused(caller, ino);
             return reply.error(Errno::EFBIG);
         }
 

@@ -9,7 +9,6 @@ use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::REQUEST_FILE;
 use crate::mount::kernel::errno;
 use crate::mount::kernel::write_reply::WriteReply;
-use crate::mount::oversized::TOO_BIG;
 use crate::mount::submit::Writer;
 use crate::mount::{Caller, Mount, MountCore, reply_empty};
 use crate::tree::{AllocateMode, Command, Ino, Reply, SessionId, Write, WritePosition};
@@ -81,8 +80,7 @@ impl Mount {
             HandleKind::File | HandleKind::Spooled(_)
                 if self.spool.refuses(caller, ino, Some(&handle), end) =>
             {
-                self.spool.note_cut(ino);
-                self.core.note_if_oversized(caller, ino, TOO_BIG);
+                self.spool.note_refused(caller, ino);
                 self.fail_write(&handle, Errno::EFBIG, reply);
             }
             HandleKind::File if self.spool.takes(ino, end) => {
