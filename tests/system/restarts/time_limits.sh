@@ -1,7 +1,7 @@
 # Host `far` is distant, `late` has a long download, and `cut` gets no answers to its changes.
 . "$here/fleet.sh"
-mkdir -p o/{data,jobs/a/b,lock/queue}
-touch o/jobs/{file,a/b/file}
+mkdir -p o/{data,jobs,lock/queue}
+touch o/jobs/{file,own}
 token=$(issue)
 observe_from_afar far "$(issue --write /jobs)" --http 7100
 observe_from_afar late "$token" --http 7100
@@ -28,9 +28,9 @@ head -c 8000000 /dev/urandom | split -b 1000000 - o/data/
 
 # Without a time of its own, a command makes as many round trips as it needs.
 echo 0.2 >far.delay
-expect 0 keepfs lock -n far/jobs/a/b/file true
-expect 0 keepfs lock -w 0 far/jobs/a/b/new true
-expect 0 keepfs wait -w 0 far/jobs/a/b/file
+expect 0 keepfs lock -n far/jobs/own true
+expect 0 keepfs lock -w 0 far/jobs/new true
+expect 0 keepfs wait -w 0 far/jobs/own
 distant=("${checks[@]}")
 checks=()
 
