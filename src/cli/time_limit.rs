@@ -27,7 +27,7 @@ pub type GiveUp<'a> = &'a (dyn Fn() -> u8 + Sync);
 #[derive(Clone, Copy)]
 pub enum TimeLimit {
     Unlimited,
-    /// The end of the timeout and its [`ALLOWANCE`].
+    /// The end of everything. That of [`TimeLimit::new`] includes the [`ALLOWANCE`].
     Until(Instant),
     /// Each wait may last `op_timeout`. A timeout of zero sets no time for all of them together,
     /// and a distant host needs many.

@@ -6,6 +6,7 @@ use crate::admin::{Daemon, find_mount, start_hint};
 use crate::cli::access::TargetArgs;
 use crate::cli::at;
 use crate::cli::jobs::lock;
+use crate::cli::time_limit::TimeLimit;
 use crate::cluster::Status;
 use crate::error::Error;
 use crate::report::problems::{self, JudgedStatus, Kind, Problem, Verdict};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Show whether the cluster is fine, and what to do if not.
 ///
@@ -73,7 +74,11 @@ fn time_limit(text: &str) -> Result<Duration, String> {
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let answers = if args.check { check(args) } else { query(args)? };
+    show(args, &answers).map(ExitCode::from)
+}
 
+/// Prints the answers, and returns the exit code.
+fn show(args: &Args, answers: &[Answer]) -> Result<u8, Error> {
     for (position, answer) in answers.iter().enumerate() {
         let gap = if position > 0 { "\n" } else { "" };
         let at = escape::line(answer.at.display());
@@ -99,7 +104,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     }
 
     let has_failed = answers.iter().any(Answer::has_failed);
-    Ok(ExitCode::from(if args.check { answers[0].verdict as u8 } else { has_failed.into() }))
+    Ok(if args.check { answers[0].verdict as u8 } else { has_failed.into() })
 }
 
 fn render(status: &Status, problems: &[Problem], args: &Args) -> String {
@@ -153,8 +158,22 @@ impl Answer {
 /// Returns at least one answer within the timeout. The worst is first, where a monitor reads.
 fn check(args: &Args) -> Vec<Answer> {
     let failure = |error| vec![Answer::new(PathBuf::new(), Err(error))];
-    let (sender, receiver) = crossbeam_channel::bounded(1);
+    let deadline = Instant::now() + args.timeout;
+    let silence = || {
+        let timeout = args.timeout;
+        let why =
+            format!("keepfs does not answer within {timeout:?}; is it stopped or overloaded?");
+        failure(Error::Other(why))
+    };
 
+    let at = args.site.at.given().or(args.daemon.as_deref());
+    let is_in_tree = |at: &PathBuf| at.parent().and_then(find_mount::containing).is_some();
+    if let Some(at) = at.and_then(|at| std::path::absolute(at).ok()).filter(is_in_tree) {
+        let give_up = || show(args, &silence()).unwrap_or(Verdict::Critical as u8);
+        TimeLimit::Until(deadline).try_lookups(&give_up, || drop(find_mount::resolved(&at)));
+    }
+
+    let (sender, receiver) = crossbeam_channel::bounded(1);
     let owned = args.clone();
     let ask = move || {
         let mut answers = query(&owned).unwrap_or_else(failure);
@@ -170,9 +189,7 @@ fn check(args: &Args) -> Vec<Answer> {
         return failure(Error::Configuration(error.to_string()));
     }
 
-    let silence =
-        format!("keepfs does not answer within {:?}; is it stopped or overloaded?", args.timeout);
-    receiver.recv_timeout(args.timeout).unwrap_or_else(|_| failure(Error::Other(silence)))
+    receiver.recv_deadline(deadline).unwrap_or_else(|_| silence())
 }
 
 /// Returns whether a query of `at` fails whatever the daemon's state: `at` is mistyped, or this

@@ -57,6 +57,8 @@ blocker=$!
 for path in jobs/file unknown other lock/queue; do
     expect 77 keepfs lock -w 1 late/$path touch ran
     expect 75 keepfs wait -w 1 late/$path
+    expect 2 keepfs status --check -w 1 late/$path
+    expect 1 keepfs watchers --wait -w 1 late/$path
 done
 expect 77 keepfs lock -n late/jobs/file touch ran
 expect 77 keepfs lock -w 1 --wait-online late/jobs/file touch ran

@@ -10,6 +10,7 @@ mod survey;
 use crate::cli::access::TargetArgs;
 use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::UNAVAILABLE;
+use crate::cli::time_limit::TimeLimit;
 use crate::cli::{at, print, print_error};
 use crate::error::Error;
 use crate::report::{rows, text};
@@ -25,6 +26,7 @@ use survey::{Row, Version, survey};
 
 /// The least pause between two surveys. A slow one is followed by a pause of its own length.
 const PAUSE: Duration = Duration::from_millis(100);
+const NO_ANSWER: &str = "the cluster did not answer in time";
 
 /// List the watchers of a path with their results, or wait until all have applied it.
 ///
@@ -85,8 +87,19 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 }
 
 fn list(args: &Args) -> Result<u8, Error> {
-    let path = args.path.as_ref().map_or_else(|| args.site.root(), |it| args.site.resolve(it))?;
     let deadline = Instant::now() + args.timeout;
+    let limit = TimeLimit::Until(deadline);
+    let give_up = || {
+        print_error(NO_ANSWER);
+        1
+    };
+
+    let find = || args.path.as_ref().map_or_else(|| args.site.root(), |it| args.site.resolve(it));
+    if !args.site.is_remote() {
+        limit.try_lookups(&give_up, || drop(find().map(std::fs::metadata)));
+    }
+    let path = limit.enforce(&give_up, find)?;
+
     let hosts = args.hosts.unwrap_or(0);
     let surveys = start_surveys(args.site.clone(), path.clone())?;
 
@@ -107,7 +120,7 @@ fn list(args: &Args) -> Result<u8, Error> {
             print(if args.json { json(&rollout.rows) } else { table(&rollout.rows) }.as_bytes())?;
             if args.wait { rollout.faults(hosts) } else { Vec::new() }
         }
-        None => vec!["the cluster did not answer in time".into()],
+        None => vec![NO_ANSWER.into()],
     };
     if !faults.is_empty() {
         print_error(format_args!("{}: {}", escape::line(path.display()), faults.join("; ")));
