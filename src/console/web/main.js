@@ -96,18 +96,21 @@ function takeLinkToken() {
 }
 
 async function followChanges() {
+  let lastRole = null;
   for (;;) {
     if (hasToken()) await pollStatus();
-    const role = hostStatus()?.login.role;
-    if (role && cachedRole && role !== cachedRole) {
-      // The user can decline the reload, to keep a draft.
-      render();
-      return location.reload();
-    }
-    cachedRole ??= role ?? null;
+    const role = hostStatus()?.login.role ?? null;
+    cachedRole ??= role;
+    const isOtherRole = role !== null && role !== cachedRole;
+
     // A load renders when it ends. A slow one must not delay the banner.
-    if (!hasToken() || pollError() || pendingLoad) render();
+    if (!hasToken() || pollError() || pendingLoad || isOtherRole) render();
     else load();
+
+    // The user can decline the reload, to keep a draft for the next login with its role.
+    if (isOtherRole && role !== lastRole) location.reload();
+    lastRole = role;
+
     // A hidden tab does not poll, because a browser allows only six connections to one server.
     do await new Promise((resolve) => setTimeout(resolve, UPDATE_INTERVAL_MS));
     while (document.hidden);

@@ -26,7 +26,6 @@ struct Create {
 struct Rename {
     path: TreePath,
     to: TreePath,
-    revision: Option<RevisionTag>,
 }
 
 #[derive(Deserialize)]
@@ -52,15 +51,14 @@ pub(super) fn create(call: &Call) -> Reply {
     reply::json(&json!({"path": path.to_name()}))
 }
 
-/// Takes `{"path", "to", "revision"}`, moves a file, and returns its new `path`. The file and the
-/// optional `revision` must be what `tree/remove` accepts, and `to` a path that `tree/create`
-/// accepts, so nothing is replaced.
+/// Takes `{"path", "to"}`, moves a file, and returns its new `path`. The file must be one that
+/// `tree/remove` accepts, and `to` a path that `tree/create` accepts, so nothing is replaced.
 pub(super) fn rename(call: &Call) -> Reply {
-    let Rename { path, to, revision } = call.body()?;
+    let Rename { path, to } = call.body()?;
 
     call.logged(format_args!("rename {path} to {to}"), || {
         let tree = committed_tree(call)?;
-        check_old(&tree, &path, revision)?;
+        check_old(&tree, &path)?;
         check_new(&tree, &to)?;
         call.change_files(|files| files.rename(plain(&path), plain(&to), false))
     })?;
@@ -76,7 +74,11 @@ pub(super) fn remove(call: &Call) -> Reply {
 
     call.logged(format_args!("remove {path}"), || {
         let tree = committed_tree(call)?;
-        check_old(&tree, &path, revision)?;
+        if revision.is_some_and(|seen| !is_current(&tree, &path, seen)) {
+            return Err(conflict(&path));
+        }
+        check_old(&tree, &path)?;
+
         match revision {
             Some(_) => remove_unchanged(call, &tree, &path),
             None => call.change_files(|files| files.remove(plain(&path), false, &|| ())),
@@ -104,11 +106,7 @@ fn plain(path: &TreePath) -> &Path {
     Path::new(OsStr::from_bytes(&path.0))
 }
 
-fn check_old(tree: &Tree, path: &TreePath, seen: Option<RevisionTag>) -> Result<(), ApiError> {
-    if seen.is_some_and(|seen| !is_current(tree, path, seen)) {
-        return Err(conflict(path));
-    }
-
+fn check_old(tree: &Tree, path: &TreePath) -> Result<(), ApiError> {
     let file = tree.at_path(&path.0).and_then(|ino| tree.attributes(ino));
     let file = file.ok_or_else(|| ApiError::NotFound(format!("{path} does not exist")))?;
 

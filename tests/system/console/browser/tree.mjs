@@ -163,14 +163,12 @@ await run({
     await confirm(page, 'Rename');
     await page.getByRole('heading', { name: 'renamed' }).waitFor();
 
-    for (const action of ['Rename', 'Delete']) {
-      await press(page, action);
-      await change('echo "before $1" > notes/new; mv notes/new notes/renamed', action);
-      await press(dialog, action);
-      await shows(dialog, 'has changed since you read it');
-      await confirm(page, 'Cancel');
-      await shows(page, `before ${action}`);
-    }
+    await press(page, 'Delete');
+    await change('echo "before Delete" > notes/new; mv notes/new notes/renamed');
+    await press(dialog, 'Delete');
+    await shows(dialog, 'has changed since you read it');
+    await confirm(page, 'Cancel');
+    await shows(page, 'before Delete');
     await press(page, 'Delete');
     await confirm(page, 'Delete');
     assert.equal(await sh('sync $a; test ! -e $a/notes/renamed; cat $a/notes/*'), 'kept');

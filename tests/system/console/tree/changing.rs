@@ -74,17 +74,15 @@ fn an_edit_never_overwrites_a_concurrent_change() {
 }
 
 #[test]
-fn a_removal_or_a_rename_leaves_a_changed_file_alone() {
+fn a_removal_leaves_a_changed_file_alone() {
     let Some(cluster) = start(1) else { return };
     let api = &cluster.console(0, Role::Admin);
     let seen = || json!({"path": "/f", "revision": read(api, "stat", "/f", &[])["revision"]});
     for change in ["echo theirs > f", "echo theirs > g; mv g f", "rm f; ln -s theirs f"] {
         cluster.sh("rm -f $a/f; echo old > $a/f");
-        let mut request = seen();
+        let request = seen();
         cluster.sh(&format!("cd $a; {change}"));
-        api.post("tree/remove", request.clone()).expect(409, "has changed");
-        request["to"] = "/moved".into();
-        api.post("tree/rename", request).expect(409, "has changed");
+        api.post("tree/remove", request).expect(409, "has changed");
 
         api.post("tree/remove", seen()).ok();
         cluster.sh("sync $a; test ! -e $a/f -a ! -L $a/f");

@@ -21,13 +21,13 @@ export function runButton(node, only) {
   if (!isAdmin() || all.length === 0) return null;
 
   const hasOneStrategy = all.every((source) => source.strategy === all[0].strategy);
-  const tasks = only
-    ? { strategy: only.strategy, source: sourceText(only) }
-    : { strategy: hasOneStrategy ? all[0].strategy : 'all tasks' };
+  const strategy = only?.strategy ?? (hasOneStrategy ? all[0].strategy : 'all tasks');
+  const hasNamesakes = only && all.filter((source) => source.strategy === strategy).length > 1;
+  const tasks = hasNamesakes ? { strategy, source: sourceText(only) } : { strategy };
   const onclick = () => confirmRun(node, tasks, only ? [only] : all);
   const disabled = Boolean(node.running?.started) || !hostStatus().quorum;
   const text = only ? 'Run' : 'Back up';
-  const label = only ? `${text} ${tasks.strategy} ${tasks.source}` : `${text} ${node.name}`;
+  const label = only ? `${text} ${strategy} ${sourceText(only)}` : `${text} ${node.name}`;
   return h('button.small', { onclick, disabled, 'aria-label': label }, icon('play'), text);
 }
 

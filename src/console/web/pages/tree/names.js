@@ -7,7 +7,7 @@ import { navigate } from '../../router.js';
 import { changeButton } from './buttons.js';
 import { parentOf, treeUrl } from './paths.js';
 
-// A request carries the revision on display, so it cannot affect a file that the user has not seen.
+// A removal carries the revision on display, so it cannot affect a file that the user has not seen.
 export function nameButtons(path, { kind, revision }) {
   if (/^\/backup(\/|$)/.test(path)) return null;
   const button = (label, action) => changeButton('small', label, () => action(path, revision));
@@ -28,13 +28,13 @@ function create(directory) {
   });
 }
 
-function rename(path, revision) {
+function rename(path) {
   const resolve = (to) => (to.startsWith('/') ? to : `${parentOf(path)}/${to}`);
   return confirmAction({
     title: `Rename ${path}`,
     fields: { to: { label: 'New path', value: path } },
     confirmLabel: 'Rename',
-    action: ({ to }) => post('tree/rename', { path, revision, to: resolve(to) }).then(show),
+    action: ({ to }) => post('tree/rename', { path, to: resolve(to) }).then(show),
   });
 }
 
