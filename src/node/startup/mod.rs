@@ -108,6 +108,7 @@ fn run(
     kept: Option<KeptSession>,
     is_bootstrapping: bool,
 ) -> Result<(), Error> {
+    shared.history.start()?;
     snapshots::offer(shared);
 
     if is_bootstrapping {
@@ -160,13 +161,12 @@ fn open(
     Ok(Opened { disk, snapshots, boot_ids: boot_ids? })
 }
 
-/// Starts the driver, the writers of the log, snapshots and history, and the observers' threads.
+/// Starts the driver, the writers of the log and snapshots, and the observers' threads.
 fn spawn_threads(
     shared: &Arc<Shared>,
     replica: Replica,
     kept: Option<KeptSession>,
 ) -> Result<(), Error> {
-    shared.history.start()?;
     super::history_calls::connect(shared)?;
     let mut driver = Driver::new(shared.clone(), replica);
     driver.resume_session(ClientId::OWN, kept);
