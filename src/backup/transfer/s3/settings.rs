@@ -16,17 +16,18 @@ const FILE_MAX: u64 = 64 << 10;
 const CA_BUNDLE_MAX: u64 = 4 << 20;
 /// Names a PEM file of additional CA certificates, as it does for the AWS CLI.
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
-/// Prefixes of what else the files of restic and of the AWS CLI set. Other unknown names are
-/// refused, because they may be misspelled, or be a way to log in that keepfs lacks.
-const UNRELATED: [&str; 10] = [
+/// Prefixes of what else scripts for restic and the AWS CLI set. Outside a profile, other unknown
+/// names are refused, because they may be misspelled.
+const UNRELATED: [&str; 11] = [
     "AWS_ACCOUNT_ID",
     "AWS_CREDENTIAL_EXPIRATION",
     "AWS_DEFAULT_OUTPUT",
     "AWS_PAGER",
-    "CLI_",
+    "AWS_REQUEST_CHECKSUM_",
+    "AWS_RESPONSE_CHECKSUM_",
+    "AWS_SECURITY_TOKEN",
     "GOGC",
     "GOMAXPROCS",
-    "OUTPUT",
     "RESTIC_",
     "TMPDIR",
 ];
@@ -128,14 +129,16 @@ fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
 /// Returns the settings in the text. As in the environment, an empty value is not set.
 fn parse_lines(text: &str, profile: Option<&str>) -> Result<Vec<Line>, String> {
     let mut lines = Vec::new();
-    for Entry { number, name, value, needs_shell } in credentials_file::parse(text, profile)? {
-        if UNRELATED.iter().any(|prefix| name.starts_with(prefix)) {
-            continue;
-        }
+    for entry in credentials_file::parse(text, profile)? {
+        let Entry { number, name, value, needs_shell, is_in_profile } = entry;
+        let is_unrelated = is_in_profile || UNRELATED.iter().any(|it| name.starts_with(it));
 
-        let is_ca_bundle = [CA_BUNDLE, "CA_BUNDLE"].contains(&name.as_str());
-        let key = (!is_ca_bundle).then(|| name.to_ascii_lowercase().parse());
-        let key = key.transpose().map_err(|_| credentials_file::unknown(number))?;
+        let key = match name.to_ascii_lowercase().parse() {
+            _ if [CA_BUNDLE, "CA_BUNDLE"].contains(&name.as_str()) => None,
+            Ok(key) => Some(key),
+            Err(_) if is_unrelated => continue,
+            Err(_) => return Err(credentials_file::unknown(number)),
+        };
         if needs_shell {
             return Err(format!(
                 "line {number}: keepfs runs no shell: write the value of {name} itself, in single \
@@ -162,8 +165,8 @@ fn check_value(name: &str, key: Key, value: &str) -> Result<(), String> {
         Key::WebIdentityTokenFile | Key::ContainerAuthorizationTokenFile | Key::Client(_) => None,
         // It is only hashed, and some servers take any text as a password.
         Key::SecretAccessKey => value.chars().find(|it| !it.is_ascii() && input::is_wrapping(*it)),
-        Key::AccessKeyId | Key::Region | Key::DefaultRegion => {
-            value.chars().find(|it| is_unprintable(it) || "\"';".contains(*it))
+        Key::Region | Key::DefaultRegion => {
+            value.chars().find(|it| is_unprintable(it) || "\"';#".contains(*it))
         }
         _ => value.chars().find(is_unprintable),
     };
@@ -196,18 +199,22 @@ mod tests {
 
     #[test]
     fn the_files_of_shells_restic_and_the_aws_cli_are_read() {
-        let two = "[other]\nsso_session = x\n\n[default]\nregion = a\n[b]\nregion = b";
+        let login = "aws_access_key_id = k\naws_secret_access_key = #s";
+        let read = "AWS_ACCESS_KEY_ID=k AWS_SECRET_ACCESS_KEY=#s";
+        let one = format!("; mine\n [b] # mine\n{login}\ns3 =\n  addressing_style = path");
+        let three = format!("[a]\nx\n[default]\n{login}\n[profile b]\n{login}\nca_bundle = /ca");
 
         for (text, profile, expected) in [
+            ("AWS_SECRET_ACCESS_KEY=$ECRET", None, "AWS_SECRET_ACCESS_KEY=$ECRET"),
+            ("AWS_REGION=a # AWS_REGION=b\nexport AWS_REGION", None, "AWS_REGION=a"),
             ("AWS_SECRET_ACCESS_KEY=#$a\\n;b'=", None, "AWS_SECRET_ACCESS_KEY=#$a\\n;b'="),
             ("AWS_SECRET_ACCESS_KEY='$A #b' # c", None, "AWS_SECRET_ACCESS_KEY=$A #b"),
             ("AWS_REGION=a\r export\tAWS_REGION=\"b\"\r\n", Some("x"), "AWS_REGION=b"),
             ("AWS_REGION=a\nAWS_REGION=\nAWS_TIMEOUT=''\nAWS_CA_BUNDLE= # later", None, ""),
             ("#!/bin/sh\nexport RESTIC_PASSWORD=$(cat é)\nAWS_REGION=a", None, "AWS_REGION=a"),
-            ("; mine\n [b] \nca_bundle = /ca\noutput = json", None, "CA_BUNDLE=/ca"),
-            ("AWS_TIMEOUT=1s\n[profile b]\nregion = b", Some("b"), "AWS_TIMEOUT=1s REGION=b"),
-            (two, None, "REGION=a"),
-            (two, Some("b"), "REGION=b"),
+            (&one, None, read),
+            (&three, None, read),
+            (&three, Some("b"), &format!("{read} CA_BUNDLE=/ca")),
         ] {
             assert_eq!(parse(text, profile).as_deref(), Ok(expected), "{text}");
         }
@@ -218,12 +225,14 @@ mod tests {
         for (text, profile, expected) in [
             ("[a]\n[b]", None, "several profiles"),
             ("[default]", Some("b"), "lacks the profile"),
-            ("\n[default]\n\ncredential_process = hunter2", None, "line 4 is not a known"),
+            ("[default]\ncredential_process = hunter2", None, "needs aws_access_key_id"),
+            ("\n[default]\n\nhunter2", None, "line 4 is not a known"),
+            ("export RESTIC_PASSWORD=a AWS_ACCESS_KEY_ID=hunter2", None, "several settings"),
             ("AWS_SECRET_KEY=hunter2", None, "line 1 is not a known"),
             ("[hunter2", None, "line 1 is not a known"),
             ("AWS_SECRET_ACCESS_KEY=\"$(cat hunter2)\"", None, "line 1: keepfs runs no shell"),
-            ("AWS_SECRET_ACCESS_KEY=$B2_KEY", None, "line 1: keepfs runs no shell"),
-            ("AWS_ACCESS_KEY_ID=hunter2; export AWS_ACCESS_KEY_ID", None, "U+003B"),
+            ("export AWS_SECRET_ACCESS_KEY=$B2_KEY", None, "line 1: keepfs runs no shell"),
+            ("AWS_ACCESS_KEY_ID=hunter2; export AWS_ACCESS_KEY_ID", None, "runs no shell"),
         ] {
             let error = parse(text, profile).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
