@@ -125,7 +125,6 @@ fn read_script(path: &Path, values: &mut Values, progress: &dyn Progress) -> Res
             let value = evaluate(assignment, values, &origin).filter(|_| !statement.is_in_block);
             values[index] = value.ok_or_else(|| refusal(&statement, assignment.name))?;
         } else if let Some(name) = VARIABLES.iter().find(|name| statement.mentions(name))
-            && assignment.is_none()
             && !statement.only_exports()
         {
             return Err(refusal(&statement, name));

@@ -2,9 +2,8 @@
 
 /// A statement with more lines takes the rest of the script, because each line splits it anew.
 const LINES_MAX: usize = 200;
-/// Words that start a block, and those that end one.
-const OPENERS: [&str; 3] = ["if", "case", "do"];
-const CLOSERS: [&str; 5] = ["fi", "esac", "done", ")", "}"];
+/// The words that start a block, each with the one that ends it.
+const BLOCKS: [(&str, &str); 3] = [("if", "fi"), ("case", "esac"), ("do", "done")];
 /// The characters that a plain value without quotes cannot have.
 const WORD_ENDS: &str = " \t;&|<>()\"'\\";
 
@@ -28,7 +27,7 @@ pub(super) struct Assignment<'a> {
 
 pub(super) fn statements(script: &str) -> Vec<Statement> {
     let mut statements = Vec::new();
-    let mut depth = 0;
+    let mut closers = Vec::new();
     let mut lines = script.split('\n').zip(1..);
 
     while let Some((first, number)) = lines.next() {
@@ -42,8 +41,8 @@ pub(super) fn statements(script: &str) -> Vec<Statement> {
         }
 
         let words = shell_words::split(&text).unwrap_or_else(|_| vec![text.clone()]);
-        let is_in_block = depth > 0;
-        depth = depth_after(&words, depth);
+        let is_in_block = !closers.is_empty();
+        follow_blocks(&words, &mut closers);
         statements.push(Statement { number, text, words, is_in_block });
     }
     statements
@@ -54,21 +53,27 @@ fn is_continued(text: &str) -> bool {
     shell_words::split(text).map_or(true, |words| words.last().is_some_and(is_open))
 }
 
-/// Counts the open blocks. In doubt it counts too many, which only leads to a refusal.
-fn depth_after(words: &[String], mut depth: usize) -> usize {
+/// Updates the words that the open blocks wait for. In doubt a block stays open.
+fn follow_blocks(words: &[String], closers: &mut Vec<&str>) {
     let mut starts_command = true;
     for word in words.iter().flat_map(|word| word.split_inclusive(';')) {
         let bare = word.trim_end_matches([';', '\r']);
-        let has_no_closer = bare == "return" || bare.contains("<<");
+        let opened = bare.matches('(').count();
+        let closed = bare.matches(')').count();
 
-        if OPENERS.contains(&bare) || bare.ends_with(['{', '(']) || has_no_closer {
-            depth += 1;
-        } else if starts_command && CLOSERS.contains(&bare) {
-            depth = depth.saturating_sub(1);
+        if bare == "return" || bare.contains("<<") {
+            closers.push("the end of the script");
+        } else if let Some((_, closer)) = BLOCKS.iter().find(|(opener, _)| *opener == bare) {
+            closers.push(closer);
+        } else if bare.ends_with('{') {
+            closers.push("}");
+        } else if opened > closed {
+            closers.push(")");
+        } else {
+            closers.pop_if(|it| starts_command && *it == bare || *it == ")" && closed > opened);
         }
         starts_command = word.ends_with(';');
     }
-    depth
 }
 
 impl Statement {

@@ -103,8 +103,8 @@ fn plain_assignments_give_the_options_that_a_shell_gives() {
         ("JVMFLAGS=ON\nJVMFLAGS+=\" -Xmx1g\"", true),
         ("JVMFLAGS=\"ON -Dzookeeper.skipACL\"", false),
         ("JVMFLAGS=OFF\nSERVER_JVMFLAGS=ON", false),
-        ("if [ -d /a ]; then A=1; fi\nf() {\n:\n}\nJVMFLAGS=ON\nCLIENT_JVMFLAGS=$JVMFLAGS", true),
-        ("echo waiting for it\nJVMFLAGS=ON", true),
+        ("if [ -d /a ]; then A=1; fi\nf() {\n:\n}\nJVMFLAGS=ON\nCLIENT_JVMFLAGS=OFF", true),
+        ("A=$(echo waiting for it)\nJVMFLAGS=ON", true),
     ] {
         assert_eq!(skips_acls(script), Ok(expected), "{script}");
     }
@@ -127,6 +127,8 @@ fn other_lines_that_name_a_variable_are_refused() {
         ("if false; then\n  JVMFLAGS=ON\nfi", "line 2 may not always run"),
         ("repair() {\n  echo done\n  JVMFLAGS=ON\n}", "line 3 may not always run"),
         ("for it in $A;do\nJVMFLAGS=ON\ndone", "line 2 may not always run"),
+        ("if false; then\nA=$(true\n)\nJVMFLAGS=ON\nfi", "line 4 may not always run"),
+        ("A=${JVMFLAGS:=ON}", "line 1 is not a plain"),
         ("[ -f repair ] || return\nJVMFLAGS=ON", "line 2 may not always run"),
         ("cat <<END\nJVMFLAGS=ON\nEND", "line 2 may not always run"),
         ("JVMFLAGS=\"ON\"\r\n", "line 1 has a carriage return"),
