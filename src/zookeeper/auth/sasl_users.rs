@@ -37,10 +37,9 @@ impl SaslUsers {
                 .ok_or_else(|| format!("line {number} is not USER=PASSWORD"))?;
 
             let (user, password) = (user.trim(), password.trim());
-            let is_jaas = user.starts_with("user_") && password.ends_with(';');
-            if is_jaas || is_quoted(user) || is_quoted(password) || is_quoted(line) {
+            if is_quoted(user) || is_quoted(password) || is_quoted(line) {
                 return Err(format!(
-                    "line {number} has quotes or the form of a JAAS file: write \
+                    "line {number} has quotes, as in a JAAS file: write \
                      user_NAME=\"PASSWORD\"; as NAME=PASSWORD"
                 ));
             }
@@ -58,7 +57,7 @@ impl SaslUsers {
 
 /// Returns whether the text starts with a string in quotes. A password may have other quotes.
 fn is_quoted(text: &str) -> bool {
-    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([';', ',', ' ', '\t']);
+    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([';', ',', '/', '#', ' ', '\t']);
 
     [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')].into_iter().any(|(open, close)| {
         text.strip_prefix(open).is_some_and(|rest| rest.split(close).skip(1).any(is_end))

@@ -84,7 +84,7 @@ fn quotes_and_jaas_lines_are_refused_and_other_passwords_are_kept() {
     for line in [
         "  user_bob=\"secret\"",
         "user_bob = \"secret\"; // the broker",
-        "user_bob=secret;",
+        "user_bob=\"secret\"//c",
         "DigestLoginModule required user_al=\"secret\" user_bob=\"secret\";",
         "bob='secret'",
         "bob=“secret”",
@@ -96,7 +96,7 @@ fn quotes_and_jaas_lines_are_refused_and_other_passwords_are_kept() {
     }
 
     for (user, password) in
-        [("user_1", "a"), ("b", "a;"), ("b", "\"a"), ("b", "'a'b"), ("b", "a #")]
+        [("user_1", "a;"), ("b", "a;"), ("b", "\"a"), ("b", "'a'b"), ("b", "a #")]
     {
         let users = SaslUsers::parse(&format!("a=1\n\u{feff}{user}={password}")).unwrap();
         assert_eq!(users.password(user), Some(password));

@@ -32,12 +32,20 @@ impl Tls {
             .map(|certificate| Tls(Arc::new(Mutex::new(certificate))))
     }
 
-    /// Returns a warning for each unusable CA in a bundle whose other CAs can be used.
+    /// Returns a warning for each CA whose clients cannot connect. Other clients still can.
     pub fn warnings(settings: &TlsSettings) -> Vec<String> {
         let Some(path) = &settings.client_ca else { return Vec::new() };
-        let problems = read_authorities(path).map(|(_, problems)| problems).unwrap_or_default();
+        let Ok(authorities) = read_authorities(path) else { return Vec::new() };
 
-        problems.iter().map(|it| format!("zookeeper_client_ca {}: {it}", path.display())).collect()
+        let check = |(authority, number): (_, usize)| {
+            let problem = pem::check_authority(authority).err()?;
+            Some(format!(
+                "zookeeper_client_ca {}: no client of CA number {number} can connect, because \
+                 {problem}",
+                path.display()
+            ))
+        };
+        authorities.roots.iter().zip(1..).filter_map(check).collect()
     }
 
     /// Returns the configuration for a new connection, with the certificate that is now on disk.
@@ -50,28 +58,16 @@ impl Tls {
 }
 
 fn client_verifier(path: &Path) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn std::error::Error>> {
-    let (roots, _) = read_authorities(path)?;
+    let roots = read_authorities(path)?;
     let provider = Arc::new(tls_provider());
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }
 
-/// Returns the CAs, and the problem of each that cannot be used. Fails if none can.
-fn read_authorities(
-    path: &Path,
-) -> Result<(RootCertStore, Vec<String>), Box<dyn std::error::Error>> {
+fn read_authorities(path: &Path) -> Result<RootCertStore, Box<dyn std::error::Error>> {
     let file = input::read(input::open_regular(path)?, SETTINGS_BYTES_MAX)?;
     let mut roots = RootCertStore::empty();
     for certificate in pem::certificates(&file)? {
         roots.add(certificate)?;
     }
-
-    let check = |(authority, number): (_, usize)| {
-        let problem = pem::check_authority(authority).err()?;
-        Some(format!("no client of CA number {number} can connect, because {problem}"))
-    };
-    let problems = Vec::from_iter(roots.roots.iter().zip(1..).filter_map(check));
-    if problems.len() == roots.len() {
-        return Err(problems[0].as_str().into());
-    }
-    Ok((roots, problems))
+    Ok(roots)
 }

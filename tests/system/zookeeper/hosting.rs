@@ -85,8 +85,8 @@ fn pem_files_are_read_as_editors_leave_them_or_their_fault_is_named() {
         ("cat a.crt; head -n 2 a.key", good, 2, "no END line"),
         ("cat a.crt; openssl ec -in a.key -aes128 -passout pass:abcd", good, 2, "is encrypted"),
         ("cat a.crt a.key | iconv -t UTF-16", good, 2, "is UTF-16"),
-        (good, "cat p521.crt", 2, "because its key uses the curve P-521"),
-        (good, "cat short.crt", 2, "RSA of 2048"),
+        (good, "cat p521.crt", 0, "because its key uses the curve P-521"),
+        (good, "cat short.crt", 0, "RSA of 2048"),
     ] {
         shell::sh(&format!("{enter}; ({server}) > server; ({ca}) > ca"));
         let check = format!("{enter}; {KEEPFS} serve --check --config settings");
