@@ -31,6 +31,7 @@ impl Hosts {
             key::write_key(&hosts.data(host));
             let mut command = Command::new("nsenter");
             command.args(endpoint.namespace.iter().map(|name| format!("--net=/run/netns/{name}")));
+            command.env("KEEPFS_NOTIFY", "off");
             command.arg(Cluster::chosen_program()).args(["serve", "--bootstrap", &bootstrap]);
             command.args(["--listen", &endpoint.listen, "--advertise", &endpoint.advertise]);
             hosts.spawn(command.arg("--data").arg(hosts.data(host)).arg("--mount"));

@@ -247,7 +247,7 @@ impl Backup {
     }
 
     /// Returns the `notify` commands of the strategies, with what each is to be told.
-    pub(crate) fn subscriptions(&self) -> run::status::subscriptions::SharedSubscriptions {
+    pub(crate) fn subscriptions(&self) -> run::subscriptions::SharedSubscriptions {
         self.runs.as_ref().map(|runs| runs.subscriptions.clone()).unwrap_or_default()
     }
 

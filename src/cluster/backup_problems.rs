@@ -9,7 +9,7 @@
 //! It exists while the node has a snapshot and a problem. It counts only if root owns it, and while
 //! that version and that `status` are unchanged.
 
-use super::health::notifications::Urgency;
+use super::notifications::Urgency;
 use crate::tree::{Ino, Kind, Tree};
 use crate::util::escape;
 use serde::{Deserialize, Serialize};

@@ -56,6 +56,7 @@ pub(crate) mod metrics;
 pub(crate) mod mount_host;
 pub(crate) mod mounted_inode;
 pub(crate) mod mounted_quota;
+pub(crate) mod notifications;
 pub(crate) mod operation;
 pub(crate) mod orphan_rounds;
 pub(crate) mod pending_frees;

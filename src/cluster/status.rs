@@ -4,6 +4,7 @@ use super::activity::Activity;
 use super::disk_stalls::DiskStall;
 use super::health::{Health, HostFacts, TreeFacts};
 use super::history::{HistoryStore, Reach};
+use super::notifications::Route;
 use super::{Cluster, backup_problems};
 use crate::tree::Tree;
 use std::path::PathBuf;
@@ -114,6 +115,18 @@ impl Status {
     /// to only one.
     pub(crate) fn knows_members(&self) -> bool {
         !self.is_of_observer() || self.members.iter().any(|member| member.is_self)
+    }
+
+    /// Returns the replica that sends for the cluster: the leader, which knows the members best, or
+    /// else the first one that has a route.
+    pub(crate) fn notifying_replica(&self) -> Option<(&String, Route)> {
+        let runs = |name: &String| {
+            self.members.iter().any(|it| it.name == *name && (it.is_self || it.reachable))
+        };
+        let able = self.health.notify_routes.iter().filter(|(name, _)| runs(name));
+
+        let (name, route) = able.min_by_key(|(name, _)| self.leader.as_ref() != Some(name))?;
+        Some((name, *route))
     }
 
     /// Returns the stall of this host's own disk.

@@ -1,6 +1,6 @@
 //! A cluster of `keepfs serve` processes, each with its own mount.
 
-use super::plan::has_short_timeouts;
+use super::plan::{TEST_VARIABLE, has_short_timeouts};
 use super::{KEEPFS, delay, detach, eventually, free_address, guest, key, node, send, shell};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -36,6 +36,13 @@ pub fn default_settings() -> Settings {
 /// Returns the `op_timeout` of [`default_settings`].
 pub fn op_timeout() -> Duration {
     if has_short_timeouts() { Duration::from_secs(3) } else { node::defaults().op_timeout.0 }
+}
+
+/// Returns the setting that keeps a daemon from mailing this machine's root, for what runs outside
+/// the namespaces of a test. Those hide the machine's sendmail, and can have their own.
+pub fn without_mail() -> Option<(&'static str, &'static str)> {
+    let is_exposed = std::env::var_os(TEST_VARIABLE).is_none();
+    (is_exposed && Path::new("/usr/sbin/sendmail").exists()).then_some(("KEEPFS_NOTIFY", "off"))
 }
 
 const ELECTION_WAIT: Duration = Duration::from_secs(60);
@@ -343,7 +350,7 @@ impl Replica {
         command.arg(&self.mount).args(["--name", self.name]);
         command.args(self.zookeeper.iter().flat_map(|address| ["--zookeeper", address]));
         command.args(self.http.iter().flat_map(|address| ["--http", address]));
-        command.envs(self.settings.iter().copied()).stdin(Stdio::null());
+        command.envs(without_mail()).envs(self.settings.iter().copied()).stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log);
         self.process = Some(command.spawn().unwrap());
     }

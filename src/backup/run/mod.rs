@@ -38,6 +38,7 @@ pub(super) mod requests;
 mod scheduler;
 mod sources;
 pub mod status;
+pub(crate) mod subscriptions;
 pub(super) mod tree_backup;
 mod tree_watch;
 
@@ -79,9 +80,9 @@ use scheduler::watch::{Concern, WatchSet};
 use status::files::BackupDir;
 use status::history::History;
 use status::strategy_errors::WriteMode;
-use status::subscriptions::SharedSubscriptions;
 pub(crate) use status::summary::NodeStatus;
 pub use status::summary::{faults, last};
+use subscriptions::SharedSubscriptions;
 
 use crossbeam_channel::{Sender, unbounded};
 use scheduler::{Message, Scheduler};

@@ -4,7 +4,7 @@ use super::{Finding, Severity};
 use crate::admin::Verb;
 use crate::cli::at::AtArgs;
 use crate::cluster::Status;
-use crate::cluster::health::notifications::Route;
+use crate::cluster::notifications::Route;
 use crate::error::Error;
 use serde_json::Value;
 use std::path::Path;

@@ -7,12 +7,12 @@ use super::tree_scan::TreeScan;
 use crate::backup::transfer::s3::directory_in;
 use crate::cluster::Cluster;
 use crate::cluster::Status;
-use crate::cluster::health::notifications::{Facts, FailedNotification, Route};
 use crate::cluster::health::{
     AgentRefusal, BlockedLink, ClonedHost, ClosedListener, DifferingSetting, DiskSpace, Health,
     HealthSource, HostFacts, ListenerOffer, LostMount, OldEnsemble, SharedSettings, WrongKeyFile,
 };
 use crate::cluster::metrics::MetricSource;
+use crate::cluster::notifications::{Facts, FailedNotification, Route};
 use crate::daemon::notify::Notifier;
 use crate::error::Error;
 use crate::report::problems;

@@ -1,7 +1,7 @@
 //! Carries the problems that only one host can see to a replica, whose report has them for the one
 //! that notifies the operator. A host without such problems sends nothing.
 
-use crate::cluster::health::notifications::Facts;
+use crate::cluster::notifications::Facts;
 use crate::cluster::{Cluster, Status};
 use crate::daemon::notify::notices;
 use crate::peers::rpc::bulk::Bulk;

@@ -5,7 +5,7 @@ use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::command::{INPUT_VARIABLE, run_with_variables};
 use crate::backup::shell::shell;
 use crate::backup_api::streams::describe_failure;
-use crate::cluster::health::notifications::Route;
+use crate::cluster::notifications::Route;
 use crate::error::Error;
 use crate::util::escape;
 use rustix::fs::{Access, access};

@@ -5,7 +5,7 @@ use super::message::{Letter, Message, Recipient};
 use super::rule::{Moment, Rule, View};
 use super::store::Store;
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::run::status::subscriptions::Subscription;
+use crate::backup::run::subscriptions::Subscription;
 use crate::error::Error;
 use crate::util::escape;
 use crate::util::threads::{self, Shutdown};

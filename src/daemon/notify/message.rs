@@ -1,8 +1,8 @@
 //! The words of a message, as text, as variables and as a mail.
 
 use crate::backup::run::command::INPUT_VARIABLE;
-use crate::backup::run::status::subscriptions::Subscription;
-use crate::cluster::health::notifications::Facts;
+use crate::backup::run::subscriptions::Subscription;
+use crate::cluster::notifications::Facts;
 use mail_builder::MessageBuilder;
 use mail_builder::headers::raw::Raw;
 use serde::{Deserialize, Serialize};

@@ -23,8 +23,9 @@ mod tests;
 use crate::backup::Backup;
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::run::status::files::BackupDir;
-use crate::backup::run::status::subscriptions::SharedSubscriptions;
-use crate::cluster::health::notifications::{FailedNotification, Route};
+use crate::backup::run::subscriptions::SharedSubscriptions;
+use crate::cluster::health::Health;
+use crate::cluster::notifications::{FailedNotification, Route};
 use crate::cluster::{Cluster, Status};
 use crate::config::Config;
 use crate::error::Error;
@@ -118,8 +119,7 @@ impl Notifier {
     fn of_cluster(&self) -> Duty {
         let Some(status) = self.status().filter(|it| it.quorum) else { return Duty::default() };
 
-        let sends = status.notifying_replica().is_some_and(|(name, _)| *name == status.name);
-        Duty { view: notices::of_cluster(&status), sends, ..Duty::default() }
+        Duty { view: notices::of_cluster(&status), sends: is_sender(&status), ..Duty::default() }
     }
 
     fn of_tasks(&self) -> Duty {
@@ -139,4 +139,17 @@ impl Notifier {
         view.notices.extend(lost_quorum.map(|it| (it.facts.key.clone(), it)));
         Duty { view, sends: true, subscriptions }
     }
+}
+
+/// Returns whether a replica that has a route sends for the cluster. A follower must have the
+/// leader's word that it has none, or each one would stand in after its start, and when it is cut
+/// off.
+fn is_sender(status: &Status) -> bool {
+    let Some(leader) = &status.leader else { return false };
+    let Health { listeners: reported, notify_routes, .. } = &status.health;
+
+    *leader == status.name
+        || reported.contains_key(leader)
+            && !notify_routes.contains_key(leader)
+            && status.notifying_replica().is_some_and(|(name, _)| *name == status.name)
 }

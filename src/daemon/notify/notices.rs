@@ -3,9 +3,9 @@
 
 use super::message::{Recipient, cut};
 use super::rule::{Notice, View};
-use crate::backup::run::status::subscriptions::Subscription;
+use crate::backup::run::subscriptions::Subscription;
 use crate::cluster::Status;
-use crate::cluster::health::notifications::{Facts, Urgency};
+use crate::cluster::notifications::{Facts, Urgency};
 use crate::report::problems::{self, Kind, Problem, Severity};
 use crate::util::escape;
 

@@ -4,7 +4,7 @@
 //! command has taken that. So a message can be repeated, but is not lost.
 
 use super::message::{Event, Item, Message, Recipient};
-use crate::cluster::health::notifications::{Facts, Urgency};
+use crate::cluster::notifications::{Facts, Urgency};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

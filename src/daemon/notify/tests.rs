@@ -3,7 +3,7 @@
 use super::message::{Event, Item, Message, Recipient};
 use super::notices;
 use super::rule::{Moment, Notice, Rule, View};
-use crate::cluster::health::notifications::{Facts, Urgency};
+use crate::cluster::notifications::{Facts, Urgency};
 use crate::report::problems::cases::{self, Case};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -212,18 +212,24 @@ fn a_problem_keeps_its_key_while_its_figures_change() {
 
 #[test]
 fn the_leader_sends_if_it_can_and_otherwise_the_first_replica_that_can() {
-    for (routes, is_b_up, expected) in [
-        (json!({"a": "mail", "c": "mail"}), true, Some("c")),
-        (json!({"b": "mail", "d": "command"}), true, Some("b")),
-        (json!({"b": "mail", "d": "command"}), false, Some("d")),
-        (json!({}), true, None),
+    // The replica `c` decides.
+    for (leader, has_reported, routes, is_b_up, expected) in [
+        ("c", false, json!({"b": "mail"}), true, true),
+        ("d", true, json!({"c": "mail", "d": "command"}), true, false),
+        ("b", true, json!({"b": "mail", "c": "mail"}), false, false),
+        ("d", true, json!({"c": "mail"}), true, true),
+        ("d", false, json!({"c": "mail"}), true, false),
+        ("d", true, json!({"b": "mail", "c": "mail"}), true, false),
+        ("d", true, json!({"b": "mail", "c": "mail"}), false, true),
     ] {
-        let status = cases::with(&[
-            ("leader", json!("c")),
-            ("notify_routes", routes),
+        let mut status = cases::with(&[
+            ("name", json!("c")),
+            ("leader", json!(leader)),
+            ("notify_routes", routes.clone()),
             ("members/0/reachable", json!(is_b_up)),
         ]);
-        assert_eq!(status.notifying_replica().map(|(name, _)| &**name), expected);
+        status.health.listeners.extend(has_reported.then(|| (leader.into(), Default::default())));
+        assert_eq!(super::is_sender(&status), expected, "{leader} {routes}");
     }
 }
 

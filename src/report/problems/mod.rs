@@ -13,9 +13,9 @@ pub(crate) use replicas::{Margin, working_voters};
 
 use crate::cluster::following::FollowStatus;
 use crate::cluster::health::failed_watchers::FailedWatchers;
-use crate::cluster::health::notifications::Urgency;
 use crate::cluster::health::observers::MissingObserver;
 use crate::cluster::health::{DifferingSetting, DiskSpace, LostMount, SignalEffect};
+use crate::cluster::notifications::Urgency;
 use crate::cluster::{BackupAdvice, MemberStatus, Status};
 use crate::tree::LOST_TREE;
 use crate::util::escape;
@@ -410,28 +410,7 @@ fn add_hosts(found: &mut Vec<Problem>, status: &Status) {
         found.push(Kind::SubtreeReplaced.problem(mount, mount.remedy()).about(&mount.path));
     }
 
-    for file in &status.health.wrong_key_files {
-        let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
-        found.push(Kind::KeyFile.problem(file, remedy).on(&file.host));
-    }
-
-    if !status.health.differing_keys.is_empty() {
-        let others = status.health.differing_keys.join(", ");
-        found.push(
-            Kind::KeyRotation
-                .problem(
-                    format!("the key file on {others} is at another step of a rotation"),
-                    "copy the file that `keepfs key rotate` has changed last to every replica",
-                )
-                .about(""),
-        );
-    } else if !status.health.rotating_key.is_empty() {
-        found.push(Kind::KeyRotation.problem(
-            format!("a key rotation is unfinished on {}", status.health.rotating_key.join(", ")),
-            "take the remaining steps of `keepfs key rotate`, and run `keepfs key renew` on each \
-             observer before the last; until then, the old key is trusted",
-        ).about(""));
-    }
+    add_key_files(found, status);
 
     // An observer has these from the replica whose view of the members it has taken.
     let lender = status.members.iter().find(|it| it.is_self && status.is_of_observer());
@@ -475,6 +454,31 @@ fn add_hosts(found: &mut Vec<Problem>, status: &Status) {
     if let Some(path) = &status.host.newer_binary {
         let message = format!("a newer binary is waiting at {path}");
         found.push(Kind::Upgrade.problem(message, "restart this daemon to use it"));
+    }
+}
+
+fn add_key_files(found: &mut Vec<Problem>, status: &Status) {
+    for file in &status.health.wrong_key_files {
+        let remedy = "put the cluster's key back; to change it, use `keepfs key rotate`";
+        found.push(Kind::KeyFile.problem(file, remedy).on(&file.host));
+    }
+
+    if !status.health.differing_keys.is_empty() {
+        let others = status.health.differing_keys.join(", ");
+        found.push(
+            Kind::KeyRotation
+                .problem(
+                    format!("the key file on {others} is at another step of a rotation"),
+                    "copy the file that `keepfs key rotate` has changed last to every replica",
+                )
+                .about(""),
+        );
+    } else if !status.health.rotating_key.is_empty() {
+        found.push(Kind::KeyRotation.problem(
+            format!("a key rotation is unfinished on {}", status.health.rotating_key.join(", ")),
+            "take the remaining steps of `keepfs key rotate`, and run `keepfs key renew` on each \
+             observer before the last; until then, the old key is trusted",
+        ).about(""));
     }
 }
 

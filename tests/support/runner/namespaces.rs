@@ -1,5 +1,6 @@
 //! The namespaces that separate a test from other tests and from the machine.
 
+use crate::support::cluster::without_mail;
 use crate::support::needs::linux_is_at_least;
 use crate::support::plan::{PLAN, TestName};
 use std::path::Path;
@@ -8,6 +9,10 @@ use std::process::Command;
 /// Daemons, network namespaces and libfaketime put their names into these directories.
 const PRIVATE_DIRECTORIES: &str = "mount -t tmpfs -o mode=755 tmpfs /run
     mount -t tmpfs tmpfs /dev/shm";
+
+/// No daemon of a test may mail this machine's root, even if the test clears its environment.
+const NO_SENDMAIL: &str =
+    "[ ! -e /usr/sbin/sendmail ] || mount --bind /dev/null /usr/sbin/sendmail";
 
 /// Where a test has its temporary directory.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,11 +58,13 @@ impl Namespaces {
     /// Returns a command that runs `program` in new namespaces.
     pub fn command(self, program: &Path, storage: Storage) -> Command {
         if self == Namespaces::None {
-            return Command::new(program);
+            let mut command = Command::new(program);
+            command.envs(without_mail());
+            return command;
         }
 
         let mut command = Command::new("unshare");
-        let mut script = vec![PRIVATE_DIRECTORIES];
+        let mut script = vec![PRIVATE_DIRECTORIES, NO_SENDMAIL];
         if self == Namespaces::MountPidAndNetwork {
             command.args(["--pid", "--fork", "--mount-proc", "--net"]);
             script.push("ip link set lo up");

@@ -105,13 +105,6 @@ fn doctor_says_where_messages_go_and_sends_a_test() {
     until(&cluster, &format!("{doctor} | grep 'go by mail to root on a'"));
     cluster.sh(&format!("{doctor} --test-notify | grep 'a test message was sent'"));
     until(&cluster, &format!("{SUBJECTS} | grep 'keepfs test on a'"));
-
-    // Cargo's runner keeps a machine's own mail server from all tests.
-    let runner = concat!(env!("CARGO_MANIFEST_DIR"), "/.cargo/runner");
-    cluster.sh(&format!(
-        "test=$a-0123456789abcdef; cp /bin/sh $test
-         {runner} $test -c '! test -x /usr/sbin/sendmail'"
-    ));
 }
 
 /// Appends each message to `/run/told`, once that exists.

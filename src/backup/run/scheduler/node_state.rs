@@ -9,7 +9,7 @@ use crate::backup::run::requests::reply::RunReply;
 use crate::backup::run::status::files::{BackupDir, Node};
 use crate::backup::run::status::history::{HISTORY, History, INTERRUPTED};
 use crate::backup::run::status::render;
-use crate::backup::run::status::subscriptions::Subscription;
+use crate::backup::run::subscriptions::Subscription;
 use crate::backup::strategy::task::Task;
 use crate::tree::Ino;
 use jiff::{Timestamp, Zoned};

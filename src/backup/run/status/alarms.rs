@@ -8,7 +8,7 @@ use super::files::{BackupDir, Node};
 use super::health::{Alarm, Condition, FailedRun, Onset, Verdict};
 use super::node_problems;
 use super::remedy::Remedy;
-use crate::cluster::health::notifications::Urgency;
+use crate::cluster::notifications::Urgency;
 use crate::cluster::{ALARMS_MAX, BackupAdvice, UNHEALTHY};
 use crate::error::Error;
 use crate::tree::{Ino, TREE_NODE};
@@ -139,7 +139,7 @@ fn other_problems(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Vec
     all
 }
 
-pub(super) fn failure_advice(
+pub(crate) fn failure_advice(
     backup_dir: &BackupDir,
     node: &Node,
     verdict: &Verdict,
@@ -158,7 +158,7 @@ pub(super) fn failure_advice(
     }
 }
 
-pub(super) fn alarm_advice(
+pub(crate) fn alarm_advice(
     backup_dir: &BackupDir,
     node: &Node,
     verdict: &Verdict,

@@ -27,7 +27,6 @@ pub(crate) mod render;
 pub(crate) mod saved_sources;
 pub(crate) mod sheet;
 pub(crate) mod strategy_errors;
-pub(crate) mod subscriptions;
 pub(crate) mod summary;
 pub(crate) mod task_status;
 #[cfg(test)]

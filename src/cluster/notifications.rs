@@ -1,6 +1,5 @@
 //! What the hosts tell each other so that one of them can notify the operator for all.
 
-use crate::cluster::Status;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -56,19 +55,5 @@ impl fmt::Display for FailedNotification {
             Some(node) => write!(f, "the `notify` command of backup node {node} fails or hangs"),
             None => write!(f, "{host} cannot send a message: sendmail or `notify` fails or hangs"),
         }
-    }
-}
-
-impl Status {
-    /// Returns the replica that sends for the cluster: the leader, which knows the members best, or
-    /// else the first one that has a route.
-    pub(crate) fn notifying_replica(&self) -> Option<(&String, Route)> {
-        let runs = |name: &String| {
-            self.members.iter().any(|it| it.name == *name && (it.is_self || it.reachable))
-        };
-        let able = self.health.notify_routes.iter().filter(|(name, _)| runs(name));
-
-        let (name, route) = able.min_by_key(|(name, _)| self.leader.as_ref() != Some(name))?;
-        Some((name, *route))
     }
 }

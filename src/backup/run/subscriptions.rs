@@ -1,12 +1,12 @@
 //! Pairs the `notify` command of each task with its failure and its alarms. The daemon's notifier
 //! decides when a command runs.
 
-use super::alarms::{alarm_advice, failure_advice};
-use super::files::{BackupDir, Node};
-use super::health::{Alarm, Verdict};
+use super::agent::{AgentHandle, Hook};
+use super::command::hook;
+use super::status::alarms::{alarm_advice, failure_advice};
+use super::status::files::{BackupDir, Node};
+use super::status::health::{Alarm, Verdict};
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::run::agent::{AgentHandle, Hook};
-use crate::backup::run::command::hook;
 use crate::backup::strategy::task::Task;
 use crate::cluster::BackupAdvice;
 use crate::error::Error;
