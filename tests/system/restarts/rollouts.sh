@@ -14,7 +14,7 @@ watch_on() {
     keepfs watch --recursive --together "$1/${2-app}" -- reload "$1" "$1/${2-app}/" 2>>watch.log &
     watcher[$1]=$!
 }
-await() { keepfs watchers --wait --timeout 60 "$@" >table; }
+await() { keepfs watchers --wait --timeout "${limit-60}" "$@" >table; }
 states() { keepfs watchers --json "$@" | jq -r 'map("\(.host):\(.version):\(.code)") | join(" ")'; }
 states_are() { [ "$(states "${@:2}")" = "$1" ]; }
 problems() { jq -r '.problems[] | select(.kind == "watcher").message' o/.keepfs/status.json; }
@@ -29,7 +29,7 @@ watch_on o
 keepfs watch "${remote[@]}" --recursive --together /app -- reload client o/app 2>>watch.log &
 await --hosts 3 o/app
 equal "$(states h/app/a)" 'client:current:null h:current:null o:current:null'
-fails_with 'only 3 of 4 hosts' await --hosts 4 --timeout 2 o/app
+limit=2 fails_with 'only 3 of 4 hosts' await --hosts 4 o/app
 
 : a failure is one problem, until the undo has been applied
 echo broken >source/a
@@ -52,7 +52,7 @@ echo new >o/app/c
 soon runs_are h 3
 rm o/app/c
 soon states_are 'client:current:0 h:behind:0 o:current:0' o/app
-fails_with '1 of 3 watchers did not apply' await --timeout 2 o/app
+limit=2 fails_with '1 of 3 watchers did not apply' await o/app
 rm hold.h
 await o/app
 runs_are h 4
@@ -61,7 +61,7 @@ runs_are h 4
 touch hold.h
 echo broken >o/app/a
 soon problems_are 'the command that watches /app failed on client, o'
-fails_with '1 of 3 watchers ended' await o/app &
+fails_with '2 of 3 watchers ended' await o/app &
 waiting=$!
 soon pgrep -f 'watchers --wait'
 soon sh -c "grep -q nanosleep /proc/$(pgrep -f 'watchers --wait')/task/*/wchan"
