@@ -13,7 +13,7 @@ use super::handshake::{HELLO_TIMEOUT, Purpose};
 use super::oldest_release::TooOld;
 use super::wire::dial::unconfirmed_rotation;
 use super::wire::framed::{self, Frames, kind};
-use super::wire::tcp_info;
+use super::wire::tcp_info::{self, UploadWatch};
 use super::wire::tls_stream::{AuthenticationError, TlsStream};
 use super::{PeerHandler, Shared, liveness_probe};
 use crate::error::Error;
@@ -48,9 +48,8 @@ pub struct Link {
     /// Set if it has found the peer's release too old.
     release_refusal: Mutex<Option<TooOld>>,
     /// Set by each new connection.
-    pub(super) has_connected: AtomicBool,
-    /// Set whenever the link's thread has written more of a backlog.
-    pub(super) has_uploaded: AtomicBool,
+    has_connected: AtomicBool,
+    upload: UploadWatch,
 }
 
 #[derive(Default)]
@@ -97,7 +96,7 @@ impl Link {
             key_refusal: Mutex::default(),
             release_refusal: Mutex::default(),
             has_connected: AtomicBool::new(false),
-            has_uploaded: AtomicBool::new(false),
+            upload: UploadWatch::default(),
         });
         let threads = shared.threads.spawner();
         let dialer = Dialer { link: link.clone(), shared, handler, last_error: None };
@@ -132,6 +131,17 @@ impl Link {
     pub(super) fn is_connected(&self) -> bool {
         let out = self.outbox.lock();
         out.stream.is_some() && out.error.is_none()
+    }
+
+    /// Returns whether a connection has been made since the last call.
+    pub(super) fn take_connected(&self) -> bool {
+        self.has_connected.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns whether a backlog has advanced since the last call.
+    pub(super) fn take_upload(&self) -> bool {
+        let stream = self.outbox.lock().stream.clone();
+        stream.is_some_and(|stream| self.upload.has_advanced(&stream))
     }
 
     pub(super) fn key_refusal(&self) -> Option<AuthenticationError> {
@@ -362,14 +372,8 @@ impl Dialer {
     fn write_all(&self, out: &mut MutexGuard<'_, Outbox>) -> io::Result<()> {
         let Some(mut wire) = out.wire.take() else { return Ok(()) };
         let frames = out.encode(self.link.peer);
-        let written = MutexGuard::unlocked(out, || {
-            wire.push()?;
-            frames.chunks(DIRECT_BYTES).try_for_each(|chunk| {
-                wire.write_all(chunk)?;
-                self.link.has_uploaded.store(true, Ordering::Relaxed);
-                Ok(())
-            })
-        });
+        let written =
+            MutexGuard::unlocked(out, || wire.push().and_then(|()| wire.write_all(&frames)));
         out.wire = Some(wire);
         out.thread_must_write = !out.queue.is_empty();
         written

@@ -239,19 +239,13 @@ impl Peers {
 
     /// Returns the peers to which a connection has been made since the last call.
     pub(crate) fn take_connected(&self) -> Vec<ReplicaId> {
-        self.take_flags(|link| &link.has_connected)
+        let links = self.shared.links.lock();
+        links.iter().filter(|(_, link)| link.take_connected()).map(|(peer, _)| *peer).collect()
     }
 
     /// Returns whether a part of a large message has left since the last call.
     pub(crate) fn take_upload(&self) -> bool {
-        !self.take_flags(|link| &link.has_uploaded).is_empty()
-    }
-
-    /// Clears a flag of all links, and returns the peers for which it was set.
-    fn take_flags(&self, flag: fn(&Link) -> &AtomicBool) -> Vec<ReplicaId> {
-        let links = self.shared.links.lock();
-        let flagged = links.iter().filter(|(_, link)| flag(link).swap(false, Ordering::Relaxed));
-        flagged.map(|(peer, _)| *peer).collect()
+        self.shared.links.lock().values().filter(|link| link.take_upload()).count() > 0
     }
 
     /// Creates the transport. It neither accepts nor dials until [`Peers::run`] is called.

@@ -15,7 +15,7 @@ impl Driver {
             self.replica.step(now, Input::Downloading);
         }
 
-        let is_uploading = peers.take_upload();
+        let is_uploading = !self.pending.is_empty() && peers.take_upload();
         self.replica.step(now, Input::Progress { is_uploading, can_commit: self.can_commit() });
     }
 

@@ -68,13 +68,19 @@ impl Driver {
     /// Lengthens the deadlines of the requests, if the log or an upload has advanced. The replica's
     /// log counts too, because a projection gets only some of its entries.
     pub(super) fn track_progress(&mut self, now: u64) {
-        let is_uploading = self.upstream.as_ref().is_some_and(|upstream| upstream.take_upload());
+        let upstream = self.upstream.as_ref().filter(|_| !self.callbacks.is_empty());
+        let is_uploading = upstream.is_some_and(|upstream| upstream.take_upload());
         self.deadlines.record_progress(if is_uploading { now } else { self.replica_advanced_at });
 
         // A reason despite a quorum is an outage of the disks.
         let can_commit = self.cluster_status.quorum && self.cluster_status.reason.is_none();
         if can_commit && !self.health.is_unresponsive(now) && !self.stall.is_stalled() {
             self.deadlines.record_quorum(now);
+
+            // The mount's barriers wait behind an upload as they do behind a download.
+            if is_uploading {
+                self.shared.metrics.host.mounts.on_download();
+            }
         }
     }
 

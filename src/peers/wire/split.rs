@@ -8,6 +8,7 @@
 use super::backlog::{Backlog, Priority};
 use super::frame::PIECE_BYTES;
 use super::pacer::Pacer;
+use super::tcp_info::UploadWatch;
 use super::tls_stream::{TlsStream, with_socket_timeout};
 use super::{fragments, socket};
 use crate::util::threads;
@@ -17,7 +18,6 @@ use rustls::Connection;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Maximum bytes encrypted per write, and read per system call.
@@ -30,8 +30,7 @@ struct Inner {
     /// The write lock. It ensures that records are sent in the order in which they were encrypted.
     write_lock: Mutex<Pacer>,
     backlog: Mutex<Backlog>,
-    /// Set whenever more of the backlog has been written.
-    has_uploaded: AtomicBool,
+    upload: UploadWatch,
 }
 
 /// The write half of a connection. Cheap to clone.
@@ -58,7 +57,7 @@ pub(crate) fn split(wire: TlsStream) -> (WriteHalf, ReadHalf) {
         tls: Mutex::new(tls),
         write_lock: Mutex::default(),
         backlog: Mutex::default(),
-        has_uploaded: AtomicBool::new(false),
+        upload: UploadWatch::default(),
     });
     let filled = ciphertext.len();
     (WriteHalf(Arc::clone(&inner)), ReadHalf { inner, ciphertext, used: 0, filled })
@@ -139,10 +138,7 @@ impl WriteHalf {
             let (frame, has_more) = (backlog.take_ordered(), backlog.is_sending());
             drop(backlog);
             match frame {
-                Some(frame) => self.write_in_pieces(&frame, || {
-                    self.0.has_uploaded.store(true, Ordering::Relaxed);
-                    send_urgent()
-                })?,
+                Some(frame) => self.write_in_pieces(&frame, send_urgent)?,
                 None if has_more => send_urgent()?,
                 None => return Ok(()),
             }
@@ -151,7 +147,7 @@ impl WriteHalf {
 
     /// Returns whether the backlog has advanced since the last call.
     pub(crate) fn take_upload(&self) -> bool {
-        self.0.has_uploaded.swap(false, Ordering::Relaxed)
+        self.0.upload.has_advanced(&self.0.stream)
     }
 
     /// Sets the read and write timeouts. A `read_timeout` of `None` waits indefinitely.

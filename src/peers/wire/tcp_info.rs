@@ -2,6 +2,7 @@
 
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// `struct tcp_info` of `linux/tcp.h` as of Linux 5.4. The `libc` crate's differs between targets.
@@ -74,6 +75,26 @@ impl TcpInfo {
             segment_bytes: raw.snd_mss.into(),
             shortest_round_trip: Duration::from_micros(raw.min_rtt.into()),
         })
+    }
+}
+
+/// Notices that a backlog crosses the link. The writer cannot tell, because the socket's buffer may
+/// take all of it at once.
+#[derive(Default)]
+pub(crate) struct UploadWatch {
+    acknowledged: AtomicU64,
+}
+
+impl UploadWatch {
+    /// More than control messages leave outstanding, and less than the pacer's smallest window.
+    const BACKLOG_BYTES_MIN: u64 = 8 << 10;
+
+    /// Returns whether there is a backlog, and the peer has acknowledged bytes since the last call.
+    pub(crate) fn has_advanced(&self, stream: &TcpStream) -> bool {
+        let Some(raw) = RawTcpInfo::of_established(stream) else { return false };
+
+        self.acknowledged.swap(raw.bytes_acked, Ordering::Relaxed) != raw.bytes_acked
+            && send_queue_bytes(stream).is_some_and(|bytes| bytes >= Self::BACKLOG_BYTES_MIN)
     }
 }
 
