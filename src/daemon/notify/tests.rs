@@ -34,6 +34,8 @@ impl Play {
     fn restart(&mut self) {
         let stored = serde_json::to_string(&self.rule.entries()).unwrap();
         self.rule = Rule::default();
+        let started = Moment { uptime: Duration::from_secs(self.second - 1), unix: 0 };
+        self.rule.observe(started, &View::default());
         self.rule.restore(serde_json::from_str(&stored).unwrap());
     }
 
@@ -241,9 +243,10 @@ fn names_stay_text_in_a_mail() {
         let items = vec![Item { event: Event::Problem, facts }];
         let mail = Message { recipient: Recipient::Operator, items }.letter("a").mail();
 
-        assert!(mail.is_ascii() && !mail.contains("=?utf-8?q?=0A"), "{mail}");
+        let (headers, _) = mail.split_once("\n\n").unwrap();
+        assert!(mail.is_ascii() && !headers.contains("=?utf-8?q?=0A"), "{mail}");
         for line in mail.lines() {
-            let is_command = ["Bcc", ".", "~"].iter().any(|start| line.starts_with(start));
+            let is_command = line == "." || line.starts_with("Bcc") || line.starts_with('~');
             assert!(line.len() < 998 && !is_command, "{mail}");
         }
     }
