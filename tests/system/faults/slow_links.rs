@@ -141,7 +141,7 @@ fn a_write_does_not_time_out_while_its_host_sends_it() {
         let write = format!("dd if=/dev/zero of=${name}/{name} bs=1M count=1 conv=notrunc");
         let ran = cluster.try_sh(&write, WAIT);
         assert_eq!(ran.code, Some(0), "{}", ran.err);
-        assert!(!cluster.replicas[host].current_log().contains("is offline"));
+        assert!(!fs::read_to_string(cluster.replicas[host].log()).unwrap().contains("is offline"));
     }
 }
 
