@@ -169,8 +169,8 @@ fn next_step_hint(command: &MemberCommand, members: &[MemberStatus]) -> String {
             others.join(",")
         ),
         MemberCommand::Replace { member, .. } => format!(
-            "\n{member} can now be replaced. Start it with an empty data directory and its old \
-             flags, or with --join {}\n",
+            "\n{member} can now be replaced. Start it with an empty data directory, without \
+             --bootstrap, and with --join {}\n",
             others.join(",")
         ),
         _ => String::new(),

@@ -1,11 +1,8 @@
 //! Keeps an initial member that has lost its disk from running a second cluster.
 //!
 //! Its start looks like the first one. But the members of its cluster still dial it, with the same
-//! key and under its name. So it listens for them before it bootstraps, and one call is enough to
-//! refuse the start.
-//!
-//! A cluster that runs already is stopped only if its one replica has bootstrapped it, and two
-//! members of another cluster call. Fewer have no quorum without this replica, and grant no lock.
+//! key and under its name. So it listens for them before it bootstraps, and a call refuses the
+//! start. A later call stops a cluster only if its one replica has bootstrapped it.
 
 use super::cluster_id::Origin;
 use crate::disk::permissions;
@@ -57,8 +54,8 @@ fn is_skipped_by_test() -> bool {
     cfg!(feature = "testing") && std::env::var("TEST_QUICK_BOOTSTRAP").is_ok_and(|it| it == "1")
 }
 
-/// Handles a call from `caller`, whose `cluster` has a member with this replica's name and address.
-pub(crate) fn handle_call(shared: &Shared, caller: &str, cluster: u128) {
+/// Handles a call from `caller`, whose cluster has a member with this replica's name and address.
+pub(crate) fn handle_call(shared: &Shared, caller: &str) {
     let name = &shared.config.name;
     let rejoin = format!(
         "If {name} has lost its data, run `keepfs member replace {name}` on {caller}, and start \
@@ -75,11 +72,9 @@ pub(crate) fn handle_call(shared: &Shared, caller: &str, cluster: u128) {
         return;
     }
 
-    let mut callers = shared.published.foreign_callers.lock();
-    let Some(other) = callers.record(cluster, caller, Instant::now()) else { return };
     let file = shared.data.join(REFUSED_FILE);
     let reason = format!(
-        "{name} has created a second cluster: {other} and {caller} run one that has {name} as a \
+        "{name} has created a second cluster: {caller} runs one that has {name} as a \
          member. {rejoin}. What was written here is only in the present directory. To keep this \
          cluster instead, stop all replicas of the other one, and remove {}",
         file.display()

@@ -5,8 +5,9 @@
 //! so it hardly waits for known members. If they contradict later, the replica stops.
 //!
 //! If the addresses name only other clusters, one of their hosts may have lost its disk, so a
-//! stored member can confirm the cluster too. That does not hold against an imported or recovered
-//! cluster: the replicas that still have their old directories would confirm each other.
+//! stored member can confirm the cluster too. That holds only against a cluster whose id shows that
+//! it was bootstrapped. Against an imported or recovered one, the replicas that still have their
+//! old directories would confirm each other.
 
 use super::cluster_id::Origin;
 use crate::disk::Identity;
@@ -24,12 +25,17 @@ use std::time::{Duration, Instant};
 
 /// How long a start waits for the addresses of known members.
 const MEMBER_WAIT: Duration = Duration::from_millis(200);
+/// How long the stored members are asked to confirm the cluster. They may be starting too.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(10);
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The question to the given addresses which cluster they belong to.
 pub(super) struct Inquiry {
     cluster: u128,
     data: PathBuf,
     answers: Receiver<Answer>,
+    /// The first claim, if it was taken from `answers` and is still to be judged.
+    early: Option<Claim>,
     /// The addresses of the other stored members that are not among the given ones.
     unasked: Vec<String>,
     identity: Identity,
@@ -76,6 +82,7 @@ pub(super) fn check(
         cluster,
         data: config.data.clone(),
         answers: ask(&given, identity, &keyrings),
+        early: None,
         unasked: others.map(|it| it.address.clone()).filter(|it| !given.contains(it)).collect(),
         identity: identity.clone(),
         keyring: keyring.clone(),
@@ -96,6 +103,11 @@ impl Inquiry {
         let mut early = std::iter::from_fn(|| self.answers.recv_deadline(deadline).ok());
         let Some(first) = early.find_map(Answer::claim) else { return Ok(Some(self)) };
 
+        // Members that start together can confirm each other only once they run.
+        if self.can_be_confirmed_against(&first) {
+            return Ok(Some(Inquiry { early: Some(first), ..self }));
+        }
+
         // A service manager must not try again, or it would succeed as soon as that host is down.
         self.conclude(first).map(|()| None).map_err(|conflict| Error::Refused(advise(&conflict)))
     }
@@ -103,18 +115,18 @@ impl Inquiry {
     /// Returns the verdict after the `first` answer that names a cluster. If that is another one,
     /// waits for all other answers, of which one may still confirm this one.
     fn conclude(&self, first: Claim) -> Result<(), Error> {
-        let mut is_replaced = false;
+        let mut can_be_confirmed = true;
         for claim in [first.clone()].into_iter().chain(claims(&self.answers)) {
             if claim.cluster == self.cluster {
                 return Ok(());
             }
-            is_replaced |= Origin::Successor.is_of(claim.cluster);
+            can_be_confirmed &= self.can_be_confirmed_against(&claim);
         }
 
         let Claim { address, cluster: theirs } = first;
         let conflict =
             format!("belongs to cluster {:032x}, and {address} to {theirs:032x}", self.cluster);
-        if !is_replaced && let Some(member) = self.confirming_member() {
+        if can_be_confirmed && let Some(member) = self.confirming_member() {
             warn!("this replica {conflict}; it stays in its own, which {member} confirms");
             return Ok(());
         }
@@ -123,10 +135,23 @@ impl Inquiry {
         Err(Error::DataDirectory { path: self.data.clone(), problem })
     }
 
+    fn can_be_confirmed_against(&self, claim: &Claim) -> bool {
+        let origins = [Origin::Alone, Origin::Several];
+        !self.unasked.is_empty() && origins.iter().any(|origin| origin.is_of(claim.cluster))
+    }
+
     /// Asks the stored members, and returns the address of one that is in this cluster.
     fn confirming_member(&self) -> Option<String> {
-        let answers = ask(&self.unasked, &self.identity, std::slice::from_ref(&self.keyring));
-        claims(&answers).find(|claim| claim.cluster == self.cluster).map(|claim| claim.address)
+        let deadline = Instant::now() + CONFIRMATION_WAIT;
+
+        while Instant::now() < deadline {
+            let answers = ask(&self.unasked, &self.identity, std::slice::from_ref(&self.keyring));
+            if let Some(claim) = claims(&answers).find(|claim| claim.cluster == self.cluster) {
+                return Some(claim.address);
+            }
+            std::thread::sleep(CONFIRMATION_INTERVAL);
+        }
+        None
     }
 
     fn await_strangers(self) -> Result<(), Error> {
@@ -149,7 +174,7 @@ impl Inquiry {
     /// Stops the replica if the late answers name only other clusters.
     pub(super) fn finish_in_background(self, shared: Weak<Shared>) {
         let finish = move || {
-            let first = claims(&self.answers).next();
+            let first = self.early.clone().or_else(|| claims(&self.answers).next());
             if let Some(Err(conflict)) = first.map(|first| self.conclude(first))
                 && let Some(shared) = shared.upgrade()
             {

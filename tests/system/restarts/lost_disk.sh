@@ -41,14 +41,16 @@ is_refused a 'cannot create a cluster.*keepfs member replace a'
 never grep 'runs, listening' a.log
 mv a.data refused.data
 
-# The members call later. One alone has no quorum.
+# After a power cut, it is the first to start. The others confirm each other, and then call.
 end b c
 serve a "${alone[@]}"
-serve c
-outlasts c
-serve b
+serves a
+serve b "${join[@]}"
+serve c "${join[@]}"
 is_refused a 'has created a second cluster.*keepfs member replace a'
-end b
+serves b
+serves c
+end b c
 serve a "${alone[@]}"
 is_refused a "remove $work/a.data/refused"
 
@@ -58,6 +60,7 @@ serve a "${alone[@]}"
 serves a
 serve d "${join[@]}"
 votes d a
+serve c
 serve b "${join[@]}"
 soon grep 'stays in its own, which 127.0.0.1:7013 confirms' b.log
 outlasts b c
