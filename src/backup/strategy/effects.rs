@@ -102,6 +102,7 @@ mod tests {
     fn a_setting_has_an_effect_only_where_something_reads_it() {
         let find = |name: &str| match name {
             "full" => Some(b"kind = full".to_vec()),
+            "restic" => Some(b"keep = all".to_vec()),
             "shared" => Some(b"exclude = *.tmp\njitter = 1h".to_vec()),
             _ => None,
         };
@@ -116,7 +117,7 @@ mod tests {
             ("full\ncommand = date\nexclude_caches = yes\nkind = full", "exclude_caches kind"),
             ("full path=/a expand=tar size_check=no", "expand size_check"),
             ("full path=/a exclude_syntax=restic", "exclude_syntax"),
-            ("auto name=restic keep=all compression=3 failed=a", "compression"),
+            ("restic compression=3 failed=a", "compression"),
             ("full path=/a copies=3 key=host\nstream copies=2 key=cluster", "copies key"),
             ("full path=/a\nstream lock=none", "lock"),
             ("stream compression=1\nstream keep=all compression=2", "keep compression"),

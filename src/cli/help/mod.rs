@@ -17,7 +17,7 @@ struct Group {
 const GROUPS: [Group; 6] = [
     Group {
         heading: "Set up and run",
-        commands: &["playground", "init", "serve", "mount", "stop", "config", "zookeeper"],
+        commands: &["init", "serve", "mount", "stop", "config", "zookeeper"],
     },
     Group {
         heading: "Work with files",

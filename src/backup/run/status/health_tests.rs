@@ -21,7 +21,8 @@ const NOW: &str = "2026-12-29T00:05:12Z";
 const BUCKET: &str = "https://s3.example.org/b";
 
 fn task(line: &str) -> Task {
-    crate::backup::strategy::parse_tasks(line.as_bytes(), &|_| None).remove(0).unwrap()
+    let find = |name: &str| (name == "restic").then(|| b"keep = all".to_vec());
+    crate::backup::strategy::parse_tasks(line.as_bytes(), &find).remove(0).unwrap()
 }
 
 /// Returns a node with one daily task, whose snapshot is on its replica and in the bucket.
@@ -235,7 +236,7 @@ fn a_source_without_a_period_has_an_alarm_after_two_days() {
         ("stream; auto keep=all", "", 0),
         ("stream alarm=none; auto keep=all", "stream", 0),
         ("stream alarm=none", "restic", 1),
-        ("auto name=restic keep=all alarm=none", "restic", 0),
+        ("restic alarm=none", "restic", 0),
     ] {
         alarms(count, &|it| {
             it.declared.extend(lines.split_terminator(';').map(task));
