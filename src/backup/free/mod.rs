@@ -78,6 +78,7 @@ impl<'a> Freeing<'a> {
         let catalog = &*self.backup.catalog;
         let name = &self.node.name;
         if self.is_deleted {
+            self.check_all_present()?;
             let snapshots = catalog.snapshots(name)?.into_iter().collect();
             return Ok(FreePlan { snapshots, is_deleted: true, waiting_bytes });
         }
@@ -128,6 +129,16 @@ impl<'a> Freeing<'a> {
                 Err(Error::Backup(format!("cannot free {}: {}: {why}", self.node.name, peer.name)))
             }
         })
+    }
+
+    /// A deleted node loses its name when it is freed, so that cannot be repeated for a replica.
+    fn check_all_present(&self) -> Result<(), Error> {
+        let places = self.backup.peers.places();
+        let Some(absent) = places.iter().find(|place| !place.is_here) else { return Ok(()) };
+
+        let name = &self.node.name;
+        let replica = &absent.peer.name;
+        Err(Error::Backup(format!("cannot free the deleted node {name} while {replica} is down")))
     }
 
     fn sweep(&self, results: &mut BTreeMap<String, Freed>) {

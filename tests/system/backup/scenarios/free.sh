@@ -64,3 +64,5 @@ echo 'stream keep=all' >$nodes/other/strategy
 fails_with 'p: freed 0 B; the rest waits: the replica is down' backup free other --yes
 equal "$(count other)" 4
 backup restore "other@$(backup list other --json | jq -r '.[0].snapshot')" - | cmp - dump1
+backup delete other
+fails_with 'cannot free the deleted node other while p is down' backup free other --yes
