@@ -213,6 +213,11 @@ impl Watch {
     /// Returns `None` if this watcher gets no record.
     fn start_recorder(&self, args: &Args) -> Option<Recorder> {
         let place = self.place.as_ref().filter(|_| !self.watches_records())?;
+        // Each host has its own control files, so no other host could judge their version.
+        if place.in_tree.starts_with("/.keepfs") {
+            return None;
+        }
+
         let record = Record {
             path: place.in_tree.to_str()?.to_owned(),
             recursive: args.recursive,
