@@ -117,7 +117,9 @@ pub fn run(args: Args) -> Result<ExitCode, Error> {
 }
 
 fn run_locked(args: &Args) -> Result<u8, Error> {
-    let limit = TimeLimit::new(args.timeout.or(args.nonblock.then_some(Duration::ZERO)));
+    // With `--wait-online`, `-n` only skips a lock that is held.
+    let is_impatient = args.nonblock && !args.wait_online;
+    let limit = TimeLimit::new(args.timeout.or(is_impatient.then_some(Duration::ZERO)));
     let give_up = || runner::report_no_answer(&args.path, None);
 
     let is_duration = args.path.to_str().is_some_and(|word| seconds(word).is_ok());

@@ -1,7 +1,7 @@
 # Host `far` is distant, `late` has a long download, and `cut` gets no answers to its changes.
 . "$here/fleet.sh"
 mkdir -p o/{data,jobs,lock/queue}
-touch o/jobs/{file,own}
+touch o/jobs/{file,own,patient}
 token=$(issue)
 observe_from_afar far "$(issue --write /jobs)" --http 7100
 observe_from_afar late "$token" --http 7100
@@ -54,6 +54,8 @@ says far 'ok*200'
 cat late/unknown 2>/dev/null &
 touch late/new &
 blocker=$!
+keepfs lock -n --wait-online late/jobs/patient touch waited &
+patient=$!
 for path in jobs/file unknown other lock/queue; do
     expect 77 keepfs lock -w 1 late/$path touch ran
     expect 75 keepfs wait -w 1 late/$path
@@ -70,6 +72,8 @@ never test -e ran
 
 echo 0 >late.rate
 soon says late 'ok*200'
+wait $patient
+test -e waited
 keepfs lock -n late/jobs/file true
 keepfs wait -w 1 late/jobs/file
 checks=("${distant[@]}")
