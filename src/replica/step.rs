@@ -9,7 +9,7 @@ use super::log::slabs;
 use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
-use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
+use super::{ClientId, Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
 use crate::session::signals::Pledged;
 use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
@@ -106,7 +106,10 @@ impl Replica {
         if let Some(at) = moved_at {
             self.ctx.deadlines.record_progress(at);
         }
-        if can_commit {
+
+        // Entries also arrive while the leader hears nothing of this replica. Its lease then ends.
+        let is_heard = self.session(ClientId::OWN).is_some() || self.is_catching_up();
+        if can_commit && is_heard {
             self.ctx.deadlines.record_quorum(now);
         }
     }
