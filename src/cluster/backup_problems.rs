@@ -43,11 +43,17 @@ pub(crate) struct BackupAdvice {
     pub topic: Option<String>,
     #[serde(default)]
     pub urgency: Urgency,
+    /// When it stops counting, in seconds since 1970, if it has ended already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<i64>,
 }
 
 impl BackupAdvice {
     /// The file in `/backup`, with one JSON object per line.
     pub const FILE: &str = ".advice";
+    /// The same for problems that only notifications need: those that a worse one hides, and
+    /// failures that a good backup has followed at once.
+    pub const UNLISTED: &str = ".unlisted";
 
     /// Returns the records that this host may read.
     pub fn read(tree: &Tree) -> Vec<BackupAdvice> {
@@ -55,8 +61,16 @@ impl BackupAdvice {
             return of_visible_nodes(tree);
         }
 
-        let lines = file_lines(tree, Ino::BACKUP, BackupAdvice::FILE);
+        BackupAdvice::read_file(tree, BackupAdvice::FILE)
+    }
+
+    pub fn read_file(tree: &Tree, name: &str) -> Vec<BackupAdvice> {
+        let lines = file_lines(tree, Ino::BACKUP, name);
         lines.iter().flat_map(|line| serde_json::from_str(line)).collect()
+    }
+
+    pub fn counts_now(&self) -> bool {
+        self.until.is_none_or(|until| jiff::Timestamp::now().as_second() < until)
     }
 
     /// Returns the open problems. One of the `messages` that has no record, because the records are
@@ -81,6 +95,7 @@ impl BackupAdvice {
             host: None,
             topic: None,
             urgency: Urgency::default(),
+            until: None,
         }
     }
 }

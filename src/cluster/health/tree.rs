@@ -25,6 +25,8 @@ pub(crate) struct TreeFacts {
     pub lost_tree: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_advice: Vec<BackupAdvice>,
+    #[serde(skip)]
+    pub unlisted_advice: Vec<BackupAdvice>,
 }
 
 impl TreeFacts {
@@ -40,6 +42,7 @@ impl TreeFacts {
             vacancies: tree.vacancies(),
             lost_tree: tree.lost_tree(),
             backup_advice: BackupAdvice::read(&tree),
+            unlisted_advice: BackupAdvice::read_file(&tree, BackupAdvice::UNLISTED),
         }
     }
 }

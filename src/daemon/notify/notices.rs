@@ -51,6 +51,10 @@ pub(super) fn of_cluster(status: &Status) -> View {
     let relayed = status.health.host_problems.iter().cloned();
     notices.extend(relayed.map(|facts| for_operator(facts, Urgency::AfterAMinute)));
 
+    let unlisted = status.tree.unlisted_advice.iter().filter(|it| it.counts_now());
+    let unlisted = unlisted.cloned().map(problems::of_backup);
+    notices.extend(unlisted.map(|it| for_operator(facts(&it), it.urgency)));
+
     let absent_hosts = found.into_iter().filter_map(|problem| problem.absent).collect();
     View { absent_hosts, ..View::new(notices) }
 }
@@ -67,7 +71,8 @@ pub(super) fn of_lost_quorum(status: &Status) -> Option<Notice> {
 /// Returns the failures and the alarms that the commands of strategies wait for.
 pub(super) fn of_tasks(subscriptions: &[Subscription]) -> View {
     let notices = subscriptions.iter().flat_map(|subscription| {
-        subscription.problems.iter().map(move |(key, advice)| {
+        let current = subscription.problems.iter().filter(|(_, advice)| advice.counts_now());
+        current.map(move |(key, advice)| {
             let facts = facts(&problems::of_backup(advice.clone()));
             let is_explained = advice.urgency == Urgency::Explained;
 

@@ -21,7 +21,9 @@ impl Problem {
             other => other,
         };
 
-        let host = self.host.as_deref().unwrap_or_default();
+        // A backup node keeps its problems when it moves to another host.
+        let is_of_node = matches!(kind, Kind::Backup | Kind::BackupLost | Kind::KeyExposed);
+        let host = self.host.as_deref().filter(|_| !is_of_node).unwrap_or_default();
         format!("{kind:?}/{host}/{}", self.subject.as_ref().unwrap_or(&self.message))
     }
 }

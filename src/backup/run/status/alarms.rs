@@ -60,6 +60,7 @@ impl Publisher {
         let mut full_alarms = String::new();
         let mut alarms = Vec::new();
         let mut others = Vec::new();
+        let mut unlisted = Vec::new();
         let mut later = Vec::new();
         let mut by_node = Vec::new();
 
@@ -95,10 +96,12 @@ impl Publisher {
             alarms.extend(own.iter().cloned());
             others.extend(other.clone());
             own.extend(other);
+            unlisted.extend(unlisted_problems(backup_dir, node, verdict, &own));
             by_node.push((node, own));
         }
 
         write_list(backup_dir, FULL_ALARMS, &full_alarms)?;
+        write_list(backup_dir, BackupAdvice::UNLISTED, &first_lines(unlisted.iter().map(json)))?;
         write_lists(backup_dir, &alarms, others)?;
         for (node, problems) in by_node {
             node_problems::write(backup_dir, me, node, problems)?;
@@ -113,7 +116,6 @@ fn write_lists(
     mut others: Vec<BackupAdvice>,
 ) -> Result<(), Error> {
     let message = |it: &BackupAdvice| format!("{}\n", it.message);
-    let json = |it: &BackupAdvice| format!("{}\n", serde_json::json!(it));
 
     // Readers see only the start of a long list, so what is critical comes first.
     others.sort_by_key(|it| !it.lost);
@@ -130,13 +132,35 @@ fn write_lists(
 
 /// Returns the worst problem of a node that is not an open alarm, and each backup that has failed.
 fn other_problems(backup_dir: &BackupDir, node: &Node, verdict: &Verdict) -> Vec<BackupAdvice> {
-    let failures =
-        verdict.failed_runs.iter().map(|it| failure_advice(backup_dir, node, verdict, it));
+    let open = verdict.failed_runs.iter().filter(|it| it.until.is_none());
+    let failures = open.map(|it| failure_advice(backup_dir, node, verdict, it));
 
     let mut all = Vec::from_iter(worst_problem(backup_dir, node, verdict));
     all.extend(failures);
     all.dedup_by(|one, other| one.topic == other.topic);
     all
+}
+
+/// Returns the problems of a node beside those that are `listed`. The hidden ones are never sent.
+/// They only keep a message from saying that they have ended.
+fn unlisted_problems(
+    backup_dir: &BackupDir,
+    node: &Node,
+    verdict: &Verdict,
+    listed: &[BackupAdvice],
+) -> Vec<BackupAdvice> {
+    let passed = verdict.failed_runs.iter().filter(|it| it.until.is_some());
+    let passed = passed.map(|it| failure_advice(backup_dir, node, verdict, it));
+
+    let remedies = verdict.failures.iter().chain(&verdict.notices).filter_map(|it| it.remedy);
+    let remedies = remedies.chain(verdict.awaited.as_ref().map(|_| verdict.first_backup));
+    let hidden = remedies.filter(|_| !listed.is_empty()).map(|remedy| BackupAdvice {
+        urgency: Urgency::Explained,
+        ..advice(backup_dir, node, verdict, String::new(), remedy, "")
+    });
+
+    let is_unlisted = |it: &BackupAdvice| listed.iter().all(|other| other.topic != it.topic);
+    passed.chain(hidden).filter(|it| it.counts_now() && is_unlisted(it)).collect()
 }
 
 pub(crate) fn failure_advice(
@@ -154,6 +178,7 @@ pub(crate) fn failure_advice(
     let urgency = if run.is_postponed { Urgency::Explained } else { Urgency::AtOnce };
     BackupAdvice {
         urgency,
+        until: run.until.map(Timestamp::as_second),
         ..advice(backup_dir, node, verdict, message, run.remedy, &format!("failed {task}"))
     }
 }
@@ -247,11 +272,16 @@ fn advice(
         host: verdict.host.clone().filter(|_| shows_causes(backup_dir, node)),
         topic: Some(format!("{topic:016x}")),
         urgency: Urgency::AfterAMinute,
+        until: None,
         message,
         remedy: remedy.describe(&node.name),
         lost: remedy == Remedy::ReplaceData,
         exposes_key: remedy == Remedy::ProtectKey,
     }
+}
+
+fn json(advice: &BackupAdvice) -> String {
+    format!("{}\n", serde_json::json!(advice))
 }
 
 /// Joins as many lines as a reader takes.

@@ -7,6 +7,7 @@ use super::matrix::NO_HOLDER;
 use super::pause;
 use super::record::{HostState, KeyHolder, NodeRecord, TaskState};
 use super::remedy::Remedy;
+use super::task_status::FAILURE_COUNTS_FOR;
 use crate::backup::model::manifest::timestamp;
 use crate::backup::strategy::task::Task;
 use crate::backup::strategy::{NO_ALARM, RESTIC, STREAM, Strategy};
@@ -26,7 +27,8 @@ pub(crate) struct Verdict {
     pub health: Health,
     /// The findings that make the node `failed`.
     pub failures: Vec<Finding>,
-    /// Those of them that say that a task's last backup has failed.
+    /// Those of them that say that a task's last backup has failed, and the failures that a good
+    /// stream has followed.
     pub failed_runs: Vec<FailedRun>,
     /// The tasks that have a `notify` command.
     pub notifiers: Vec<Task>,
@@ -60,6 +62,8 @@ pub(crate) struct FailedRun {
     pub remedy: Remedy,
     /// Whether a planned stop of keepfs has ended it, and the scheduler will run it again.
     pub is_postponed: bool,
+    /// When it stops counting, if a good backup has followed it.
+    pub until: Option<Timestamp>,
 }
 
 /// A finding for which an operator is called.
@@ -111,7 +115,8 @@ impl Verdict {
 
 impl FailedRun {
     fn of(TaskState { task, record }: &TaskState) -> Option<FailedRun> {
-        let why = record.failed.as_ref()?;
+        let passed = record.passed_failure.as_ref().filter(|_| record.failed.is_none());
+        let why = record.failed.as_ref().or(passed.map(|(_, why)| why))?;
         let is_scheduled = task.strategy.period.is_some() && !task.is_of_streams();
 
         Some(FailedRun {
@@ -119,6 +124,7 @@ impl FailedRun {
             message: format!("{}: {why}", task.name),
             remedy: if task.is_of_streams() { Remedy::Store } else { Remedy::RunAgain },
             is_postponed: is_scheduled && why.contains("keepfs is stopping"),
+            until: passed.and_then(|(at, _)| at.checked_add(FAILURE_COUNTS_FOR).ok()),
         })
     }
 }

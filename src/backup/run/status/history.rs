@@ -136,6 +136,9 @@ pub struct TaskRecord {
     pub failures: u32,
     /// The last successful run.
     pub good: Option<LastGood>,
+    /// The end and the reason of a stream's failure that `good` has followed.
+    #[serde(skip)]
+    pub passed_failure: Option<(Timestamp, String)>,
     /// The warning of the last snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

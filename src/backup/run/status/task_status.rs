@@ -16,11 +16,15 @@ use crate::backup_api::directory::LACKS_FLAG;
 use crate::error::Error;
 use crate::limits::DIRECTORY_SNAPSHOTS_READ_MAX;
 use crate::tree::Ino;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many host names that a restic client has used only once, it seems to have none.
 const PASSING_NAMES_MIN: usize = 3;
+
+/// For how long a failed stream can be notified although a good one has followed, as in a loop over
+/// several databases.
+pub(super) const FAILURE_COUNTS_FOR: SignedDuration = SignedDuration::from_secs(15);
 
 const UNREVIEWED_PARTS: &str = "since the upgrade, files stay in `backup`. A script that expects \
     an empty directory must now empty it first, or run under `keepfs backup store`: otherwise \
@@ -126,17 +130,38 @@ impl TaskStatuses<'_> {
         let good = record.good.as_ref().map(|good| self.manifest(&good.snapshot)).transpose()?;
         let good = good.as_ref().and_then(Manifest::finished_at);
         let last = good.max(record.ended.as_deref().and_then(parse_time));
-        if let Some((at, why)) = self.backup_dir.aborted_stream(self.node)
-            && Some(at) > last
+        let aborted = self.backup_dir.aborted_stream(self.node);
+        let aborted = aborted.map(|(at, why)| (at, format!("no snapshot was stored: {why}")));
+        if let Some((at, why)) = &aborted
+            && Some(*at) > last
         {
-            record.ended = Some(timestamp(at));
-            record.failed = Some(format!("no snapshot was stored: {why}"));
+            record.ended = Some(timestamp(*at));
+            record.failed = Some(why.clone());
+        }
+
+        if let Some(good) = good.filter(|_| record.failed.is_none()) {
+            record.passed_failure = aborted.max(self.failure_just_before(task, good)?);
         }
 
         if is_directory {
             self.add_facts_of_directory(&mut record)?;
         }
         Ok(record)
+    }
+
+    /// Returns the task's newest bad snapshot within [`FAILURE_COUNTS_FOR`] before `time`.
+    fn failure_just_before(
+        &self,
+        task: &Task,
+        time: Timestamp,
+    ) -> Result<Option<(Timestamp, String)>, Error> {
+        let recent = newest_first(self.catalog, &self.node.name)?.take(RECENT_SNAPSHOTS);
+        let dated = recent.filter_map(|(name, it)| Some((it.finished_at()?, name, it)));
+
+        Ok(dated
+            .take_while(|(at, ..)| time.duration_since(*at) < FAILURE_COUNTS_FOR)
+            .filter(|(.., it)| it.is_made_by(task) && !it.is_forgotten())
+            .find_map(|(at, name, it)| Some((at, format!("{name} is {}", complaint(&it)?)))))
     }
 
     /// Returns whether the node's newest written stream came from a `backup` directory that is in
