@@ -9,7 +9,7 @@ use super::log::slabs;
 use super::membership::Requester;
 use super::membership::plan::MemberRequest;
 use super::membership::recovery::{self, RecoveredTerm};
-use super::{ClientId, Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
+use super::{Failure, Health, Input, Moment, PeerMessage, Replica, SnapshotMark};
 use crate::session::signals::Pledged;
 use crate::session::{Client, ClientId};
 use crate::tree::{Command, ReplicaId, SessionId, Tree, Zxid};
