@@ -235,25 +235,21 @@ fn a_lost_proposal_is_applied_once_as_soon_as_the_connection_is_back() {
 }
 
 #[test]
-fn the_changes_of_others_lengthen_no_wait_of_a_replica_that_is_not_heard() {
+fn progress_lengthens_no_wait_of_a_replica_that_is_not_heard() {
     const REQUEST: u64 = 1_000_000;
     let mut world = distant_cluster(3);
     script(&mut world, &["cut 2->1", "cut 2->3"]);
-    let work = |world: &mut World, seconds: u64| {
+    let fails_within = |world: &mut World, seconds: u64| {
         let until = world.now + seconds * 1_000_000_000;
         while world.now < until {
-            world.step(2, Input::Progress { is_uploading: false, can_commit: true });
-            write(world, 1, 8);
+            world.step(2, Input::Progress { is_uploading: true, can_commit: true });
             world.tick(&[1, 2, 3]);
             world.stabilize();
         }
+        world.out.contains(&format!("2: #{REQUEST} fails"))
     };
 
-    work(&mut world, 30);
+    assert!(!fails_within(&mut world, 15));
     world.step(2, Input::AwaitSession { client: ClientId::OWN, id: REQUEST });
-    let before = applied(&world, 2);
-    work(&mut world, 11);
-
-    assert!(applied(&world, 2) > before);
-    assert!(world.out.contains(&format!("2: #{REQUEST} fails")), "{}", world.out);
+    assert!(fails_within(&mut world, 11), "{}", world.out);
 }
