@@ -40,6 +40,7 @@ mod clock;
 mod disk_watch;
 mod driver;
 mod fanout;
+mod foreign_callers;
 mod history;
 mod history_calls;
 pub(crate) mod key_file;

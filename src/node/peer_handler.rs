@@ -79,8 +79,8 @@ impl PeerHandler for Shared {
         self.fail_as_rejected(reason.to_string());
     }
 
-    fn called_by_other_cluster(&self, caller: &str) {
-        lost_disk::handle_call(self, caller);
+    fn called_by_other_cluster(&self, caller: &str, cluster: u128) {
+        lost_disk::handle_call(self, caller, cluster);
     }
 
     fn turned_away(&self, peer: ReplicaId, rejection: &TurnedAway) {

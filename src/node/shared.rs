@@ -1,6 +1,7 @@
 //! The state shared by a node's threads: its services, the tree, its queues and what it publishes.
 
 use super::client_state::ClientState;
+use super::foreign_callers::Callers;
 use super::history::History;
 use super::metrics::Metrics;
 use super::queues::{Job, Queues};
@@ -82,6 +83,8 @@ pub struct Published {
     pub limit_hits: LimitHits,
     /// The members that report belonging to another cluster.
     pub foreign_members: Mutex<BTreeSet<ReplicaId>>,
+    /// The members of other clusters that take this replica for one of theirs.
+    pub(crate) foreign_callers: Mutex<Callers>,
     /// The stalls that other replicas are reporting, by their names.
     pub(crate) peer_stalls: Mutex<BTreeMap<String, DiskStall>>,
 }
@@ -141,6 +144,7 @@ impl Published {
             metrics: Metrics::default(),
             limit_hits: LimitHits::default(),
             foreign_members: Mutex::default(),
+            foreign_callers: Mutex::default(),
             peer_stalls: Mutex::default(),
         }
     }

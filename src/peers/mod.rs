@@ -139,8 +139,8 @@ internal!(
         fn has_lived_through(&self, start: u64) -> bool;
         /// Reports that a peer has shown this data directory to be an old copy.
         fn is_copy(&self, reason: &str);
-        /// Reports that `caller` has dialed this replica as a member of another cluster.
-        fn called_by_other_cluster(&self, _caller: &str) {}
+        /// Reports that `caller` has dialed this replica as a member of another `cluster`.
+        fn called_by_other_cluster(&self, _caller: &str, _cluster: u128) {}
         /// Reports that a member has rejected this replica's handshake.
         fn turned_away(&self, by: ReplicaId, rejection: &TurnedAway);
     }

@@ -29,8 +29,8 @@ impl Deadlines {
     }
 
     /// Records that the cluster can commit this host's changes.
-    pub(crate) fn record_quorum(&mut self, now: u64) {
-        self.quorum_at = now;
+    pub(crate) fn record_quorum(&mut self, at: u64) {
+        self.quorum_at = self.quorum_at.max(at);
     }
 
     /// Returns the deadlines that hold if nothing makes progress.

@@ -1,8 +1,11 @@
 //! Keeps an initial member that has lost its disk from running a second cluster.
 //!
 //! Its start looks like the first one. But the members of its cluster still dial it, with the same
-//! key and under its name. So it listens for them before it bootstraps, and a call refuses the
-//! start. A later call stops a cluster only if its one replica has bootstrapped it.
+//! key and under its name. So it listens for them before it bootstraps, and one call is enough to
+//! refuse the start.
+//!
+//! A cluster that runs already is stopped only if its one replica has bootstrapped it, and the
+//! calls show that the other cluster is in use.
 
 use super::cluster_id::Origin;
 use crate::disk::permissions;
@@ -54,8 +57,8 @@ fn is_skipped_by_test() -> bool {
     cfg!(feature = "testing") && std::env::var("TEST_QUICK_BOOTSTRAP").is_ok_and(|it| it == "1")
 }
 
-/// Handles a call from `caller`, whose cluster has a member with this replica's name and address.
-pub(crate) fn handle_call(shared: &Shared, caller: &str) {
+/// Handles a call from `caller`, whose `cluster` has a member with this replica's name and address.
+pub(crate) fn handle_call(shared: &Shared, caller: &str, cluster: u128) {
     let name = &shared.config.name;
     let rejoin = format!(
         "If {name} has lost its data, run `keepfs member replace {name}` on {caller}, and start \
@@ -69,6 +72,11 @@ pub(crate) fn handle_call(shared: &Shared, caller: &str) {
         ));
     }
     if !may_be_second_cluster(shared) {
+        return;
+    }
+
+    let mut callers = shared.published.foreign_callers.lock();
+    if !callers.record(cluster, caller, Instant::now()) {
         return;
     }
 

@@ -25,7 +25,7 @@ pub(super) fn screen(
         let own = *shared.cluster.lock();
 
         if own.map_or(is_alone, |own| own != theirs) {
-            handler.called_by_other_cluster(&caller);
+            handler.called_by_other_cluster(&caller, theirs);
             return Ok(own.is_some());
         }
     }

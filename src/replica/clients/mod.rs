@@ -41,6 +41,8 @@ pub(crate) struct Clients {
     /// Clients whose lease was renewed since the last `take_extended`.
     extended: Vec<ClientId>,
     breaker: Breaker,
+    /// When the first keep-alive since the last acknowledgment was due.
+    pub(super) unanswered_since: Option<u64>,
     /// Replies for the next Ready. Lock grants among them fail if their session is lost first.
     replies: Vec<(SessionId, u64, Answer)>,
 }
@@ -131,6 +133,8 @@ impl Clients {
         if !self.by_id.values().any(|client| client.is_keep_alive_due(now)) {
             return Vec::new();
         }
+
+        self.unanswered_since.get_or_insert(now);
         self.by_id.values_mut().filter_map(|client| client.joins_keep_alive(now)).collect()
     }
 
@@ -141,6 +145,8 @@ impl Clients {
     /// Renews the leases of `sessions` from a keep-alive that was sent at `sent`.
     pub(super) fn acknowledged(&mut self, sessions: &[SessionId], sent: u64, now: u64) {
         self.breaker.reset();
+        self.unanswered_since = None;
+
         for session in sessions {
             if let Some((id, client)) = self.owner_of(*session) {
                 client.acknowledged(*session, sent, now);

@@ -149,19 +149,23 @@ fn a_failure_is_sent_although_it_has_passed_and_once_although_its_node_moves() {
         return;
     }
     let cluster = Cluster::start_with(3, COMMAND);
-    cluster.sh("touch /run/told; n=$a/backup/node; mkdir $n/{empty,cut,good,moved}
-        store() { keepfs backup store --at $a $1 -- sh -c \"$2\"; }
+    cluster.sh(&format!(
+        "touch /run/told; n=$a/backup/node; mkdir $n/{{empty,cut,good,moved}}
+        store() {{ {KEEPFS} backup store --at $a $1 -- sh -c \"$2\"; }}
         for name in empty cut good moved; do echo stream >$n/$name/strategy; done
         for name in empty cut good moved; do store $name 'echo dump'; done
         ! store empty 'exit 3'; store empty 'echo dump'
         ! store cut 'echo part; exit 3'; store cut 'echo dump'
-        echo a >$n/moved/host; ! store moved 'exit 3'");
+        for size in 2M 4K 2M; do store good \"head -c $size /dev/urandom\"; done
+        echo a >$n/moved/host; ! store moved 'exit 3'"
+    ));
     until(&cluster, "grep 'backup of moved' /run/told");
 
     cluster.sh("echo b >$a/backup/node/moved/host");
     until(&cluster, "[ $(grep -c ^resolved /run/told) -ge 2 ]");
     let told = cluster.sh("sed -E 's/^(\\w+) .*backup of (\\w+).*/\\1 \\2/' /run/told | sort");
     assert_eq!(told, "problem cut\nproblem empty\nproblem moved\nresolved cut\nresolved empty");
+    cluster.sh(&format!("for name in empty cut; do {KEEPFS} backup status --at $a $name; done"));
 }
 
 /// It mostly sleeps.

@@ -318,7 +318,7 @@ impl Review<'_> {
     fn tasks(&mut self) {
         let record = self.record;
         for state @ TaskState { task, record } in &record.tasks {
-            if let Some(FailedRun { message, remedy, .. }) = FailedRun::of(state) {
+            if let Some(FailedRun { message, remedy, until: None, .. }) = FailedRun::of(state) {
                 self.fail(ProblemKind::Run, message, remedy);
             }
             if let Some(warning) = &record.warning {

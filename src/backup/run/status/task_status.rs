@@ -161,7 +161,7 @@ impl TaskStatuses<'_> {
         Ok(dated
             .take_while(|(at, ..)| time.duration_since(*at) < FAILURE_COUNTS_FOR)
             .filter(|(.., it)| it.is_made_by(task) && !it.is_forgotten())
-            .find_map(|(at, name, it)| Some((at, format!("{name} is {}", complaint(&it)?)))))
+            .find_map(|(at, name, it)| Some((at, format!("{name} is {}", it.complaint()?)))))
     }
 
     /// Returns whether the node's newest written stream came from a `backup` directory that is in

@@ -22,7 +22,7 @@ host's `/`. With several mounts, or such a name, add `--at`.
 /// Their descriptions are taken from `keepfs backup`, which has all of them.
 const SHARED_OPTIONS: [&str; 5] = ["--at", "--cluster", "--state", "--name", "--json"];
 /// The commands that `keepfs --help` shows only among its examples.
-const UNLISTED: [&str; 2] = ["up", "install"];
+const UNLISTED: [&str; 3] = ["playground", "up", "install"];
 /// These subcommands inherit the option, so their help lists it.
 const CLUSTER_EXCEPTIONS: &str = "`backup` refuses it for `schedule`, `store`, `forget`, \
     `delete`, `free`, `pause`, `resume`, `rebuild-catalog` and `key`.";
