@@ -155,8 +155,7 @@ fn a_failure_is_sent_although_it_has_passed_and_once_although_its_node_moves() {
         for name in empty cut good moved; do echo stream >$n/$name/strategy; done
         for name in empty cut good moved; do store $name 'echo dump'; done
         ! store empty 'exit 3'; store empty 'echo dump'
-        ! store cut 'echo part; exit 3'; store cut 'echo dump'
-        for size in 2M 4K 2M; do store good \"head -c $size /dev/urandom\"; done
+        ! store cut 'seq 99999 | gzip | head -c 9999'; store cut 'echo dump'
         echo a >$n/moved/host; ! store moved 'exit 3'"
     ));
     until(&cluster, "grep 'backup of moved' /run/told");
