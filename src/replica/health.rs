@@ -102,7 +102,7 @@ impl HealthMonitor {
         self.downloaded_at
     }
 
-    pub(super) fn is_downloading(&self, ctx: &Context) -> bool {
+    fn is_downloading(&self, ctx: &Context) -> bool {
         self.downloaded_at.is_some_and(|at| ctx.now.monotonic < at + DOWNLOAD_GAP_MAX)
     }
 

@@ -107,10 +107,8 @@ impl Replica {
             self.ctx.deadlines.record_progress(at);
         }
 
-        // Entries also arrive while the leader hears nothing of this replica. Only a large message
-        // excuses a keep-alive without an answer, and only while the lease lasts.
-        let is_busy = is_uploading || self.monitor.is_downloading(&self.ctx);
-        let heard_until = self.clients.unanswered_since.filter(|_| !is_busy).unwrap_or(now);
+        // Entries also arrive while the leader hears nothing of this replica.
+        let heard_until = self.clients.unanswered_since.unwrap_or(now);
         if can_commit && (self.session(ClientId::OWN).is_some() || self.is_catching_up()) {
             self.ctx.deadlines.record_quorum(heard_until);
         }

@@ -236,20 +236,23 @@ fn a_lost_proposal_is_applied_once_as_soon_as_the_connection_is_back() {
 
 #[test]
 fn progress_lengthens_no_wait_of_a_replica_that_is_not_heard() {
-    const REQUEST: u64 = 1_000_000;
     let mut world = distant_cluster(3);
     script(&mut world, &["cut 2->1", "cut 2->3"]);
-    let fails_within = |world: &mut World, seconds: u64| {
-        let until = world.now + seconds * 1_000_000_000;
+
+    // The first request is made under a lease, and the second after its end.
+    for (id, request) in [
+        (1001, Input::Barrier { id: 1001 }),
+        (1002, Input::AwaitSession { client: ClientId::OWN, id: 1002 }),
+    ] {
+        world.step(2, request);
+
+        let until = world.now + 10_300_000_000;
         while world.now < until {
             world.step(2, Input::Progress { is_uploading: true, can_commit: true });
             world.tick(&[1, 2, 3]);
             world.stabilize();
         }
-        world.out.contains(&format!("2: #{REQUEST} fails"))
-    };
-
-    assert!(!fails_within(&mut world, 15));
-    world.step(2, Input::AwaitSession { client: ClientId::OWN, id: REQUEST });
-    assert!(fails_within(&mut world, 11), "{}", world.out);
+        assert!(world.out.contains(&format!("2: #{id} fails")), "{}", world.out);
+        script(&mut world, &["run 20"]);
+    }
 }
