@@ -45,7 +45,8 @@ fn a_user_is_told_that_the_daemon_of_a_mount_needs_root() {
 fn a_user_is_told_that_a_daemon_without_a_mount_needs_root() {
     let start = "$keepfs key > key
         $keepfs serve --name one --data data --key key --listen $address --bootstrap one=$address &
-        wait_until $keepfs status one >&2";
+        wait_until $keepfs status one >&2
+        wait_until sh -c '! ls /run/keepfs/*.starting'";
     let commands = [
         "status",
         "status one",

@@ -152,7 +152,7 @@ impl Archive {
     }
 
     /// Asserts that old backups can be listed and restored, that new ones are stored, and that c
-    /// fetches the one it missed.
+    /// fetches the one it missed. The stored streams are old enough for the default alarm.
     fn assert_backups_work(&self) {
         let out = quoted(&self.cluster.dir.path().join("restored"));
         self.cluster.sh(&format!(
@@ -161,7 +161,7 @@ impl Archive {
              cat snapshots/*Z-full-*/stream | sort -n | cmp - <((seq 1000; seq 2000) | sort -n)
              {KEEPFS} backup restore db {out} --at $c; seq 2000 | cmp - {out}
              {KEEPFS} backup verify db --at $b; test ! -e .repository
-             {KEEPFS} backup status db --at $a
+             grep -E '^db +(ok|warning) ' <({KEEPFS} backup status db --at $a)
              seq 3000 > backup; seq 3000 | cmp - $a/backup/node/db/backup"
         ));
         for replica in &self.cluster.replicas {

@@ -102,6 +102,8 @@ keepfs watch --recursive h -- sh -c 'echo "$KEEPFS_PATH" >>root' &
 keepfs watch --recursive "${remote[@]}" / -- sh -c 'echo "$KEEPFS_PATH" >>root' &
 keepfs watch --initial o/.watchers -- touch records &
 await --hosts 2 o/v2
+mkdir o/backup/node/db
+echo dump >o/backup/node/db/backup
 touch o/v2/f
 await o/v2
 soon test -e records

@@ -4,6 +4,7 @@ use crate::admin::find_mount::is_dead_mount;
 use crate::cli::access::watch::{EntrySource, EntryState, is_skippable};
 use crate::cluster::watchers::{DIRECTORY, ROOT_INODE};
 use crate::error::Error;
+use crate::tree::Ino;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -97,12 +98,19 @@ impl WatchSnapshot {
 
     /// Returns a hash of the entries. It is the same on every host, and no later state has it
     /// again, except for [`NO_ENTRIES`].
+    ///
+    /// That of the root leaves out `/backup`, whose snapshots appear without an event.
     pub fn version(&self) -> u64 {
+        let backup = Path::new("backup");
+        let is_root = self.entries.get(backup).is_some_and(|it| it.state.inode == Ino::BACKUP.0);
+        let counts = |(path, _): &(&PathBuf, &Entry)| !(is_root && path.starts_with(backup));
+
         let of_entries = || {
-            let stamps = self.entries.iter().map(|(path, Entry { state, listing })| {
-                let ctime = if let Listing::At(ctime) = listing { *ctime } else { state.ctime };
-                stamp(path, state.inode, ctime)
-            });
+            let stamps =
+                self.entries.iter().filter(counts).map(|(path, Entry { state, listing })| {
+                    let ctime = if let Listing::At(ctime) = listing { *ctime } else { state.ctime };
+                    stamp(path, state.inode, ctime)
+                });
             stamps.fold(0, u64::wrapping_add)
         };
 
