@@ -107,10 +107,14 @@ impl Replica {
             self.ctx.deadlines.record_progress(at);
         }
 
-        // Entries also arrive while the leader hears nothing of this replica.
-        let heard_until = self.clients.unanswered_since.unwrap_or(now);
-        if can_commit && (self.session(ClientId::OWN).is_some() || self.is_catching_up()) {
-            self.ctx.deadlines.record_quorum(heard_until);
+        // Entries also arrive while the leader hears nothing of this replica. One that has lost its
+        // lease sends no keep-alives until it has caught up.
+        let heard_until = match self.session(ClientId::OWN) {
+            Some(_) => Some(self.clients.unanswered_since.unwrap_or(now)),
+            None => self.is_catching_up().then_some(now),
+        };
+        if let Some(at) = heard_until.filter(|_| can_commit) {
+            self.ctx.deadlines.record_quorum(at);
         }
     }
 
