@@ -16,6 +16,8 @@ use std::collections::BTreeSet;
 pub(crate) const DIRECTORY: &str = ".watchers";
 /// The inode number of the root, by which a front end knows a mount of the whole tree.
 pub(crate) const ROOT_INODE: u64 = Ino::ROOT.0;
+/// The inode number of `/backup`, which the version of a watcher of the root leaves out.
+pub(crate) const BACKUP_INODE: u64 = Ino::BACKUP.0;
 /// The most commands that [`setup_step`] returns in a row.
 pub(crate) const SETUP_STEPS: usize = 3;
 pub(crate) const RECORD_XATTR: &[u8] = b"user.watch.record";

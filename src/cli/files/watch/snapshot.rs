@@ -2,9 +2,8 @@
 
 use crate::admin::find_mount::is_dead_mount;
 use crate::cli::access::watch::{EntrySource, EntryState, is_skippable};
-use crate::cluster::watchers::{DIRECTORY, ROOT_INODE};
+use crate::cluster::watchers::{BACKUP_INODE, DIRECTORY, ROOT_INODE};
 use crate::error::Error;
-use crate::tree::Ino;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -102,7 +101,7 @@ impl WatchSnapshot {
     /// That of the root leaves out `/backup`, whose snapshots appear without an event.
     pub fn version(&self) -> u64 {
         let backup = Path::new("backup");
-        let is_root = self.entries.get(backup).is_some_and(|it| it.state.inode == Ino::BACKUP.0);
+        let is_root = self.entries.get(backup).is_some_and(|it| it.state.inode == BACKUP_INODE);
         let counts = |(path, _): &(&PathBuf, &Entry)| !(is_root && path.starts_with(backup));
 
         let of_entries = || {
