@@ -1,7 +1,7 @@
 //! A backup job: one run of a node's due or requested tasks, in sequence.
 
 use super::after_hooks::{AfterHook, AfterHooks, CLEANUP_GRACE};
-use super::agent::{AgentHandle, Hook};
+use super::agent::{AgentHandle, Hook, run_hook};
 use super::command::{self, CommandBackup};
 use super::deadline::Deadline;
 use super::lock::RunLocks;
@@ -231,10 +231,7 @@ impl Job {
             results.iter().copied().chain([("KEEPFS_STRATEGY", &*task.name)]).collect();
         let tally = &self.progress.tally;
         let (node, limit) = (&self.node.name, task.strategy.timeouts.hook);
-        let Some(agent) = &self.agent else {
-            return command::hook(node, command, &variables, tally, stop_grace, limit);
-        };
-        agent.hook(node, Hook { stop_grace, limit, ..Hook::new(command, &variables) }, tally)
+        run_hook(self.agent.as_ref(), node, command, &variables, tally, stop_grace, limit)
     }
 
     /// Reads a snapshot back. Returns the problem, or `None` if it is intact.

@@ -1,8 +1,7 @@
 //! Pairs the `notify` command of each task with its failure and its alarms. The daemon's notifier
 //! decides when a command runs.
 
-use super::agent::{AgentHandle, Hook};
-use super::command::hook;
+use super::agent::{AgentHandle, run_hook};
 use super::status::alarms::{alarm_advice, failure_advice};
 use super::status::files::{BackupDir, Node};
 use super::status::health::{Alarm, Verdict};
@@ -65,13 +64,8 @@ impl Subscription {
 
     /// Runs the command, and waits for it.
     pub fn run(&self, variables: &[(&str, &str)], stop: &ProgressTracker) -> Result<(), Error> {
-        let Subscription { node, command, limit, .. } = self;
-        match &self.agent {
-            Some(agent) => {
-                agent.hook(node, Hook { limit: *limit, ..Hook::new(command, variables) }, stop)
-            }
-            None => hook(node, command, variables, stop, Duration::ZERO, *limit),
-        }
+        let Subscription { node, command, limit, agent, .. } = self;
+        run_hook(agent.as_ref(), node, command, variables, stop, Duration::ZERO, *limit)
     }
 }
 

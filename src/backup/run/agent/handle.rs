@@ -3,7 +3,7 @@
 use super::protocol::{Answer, Hook, Instruction, Report, SILENCE_MAX, Step, malformed};
 use crate::backup::model::progress::ProgressTracker;
 use crate::backup::restic::write::remote::BlobReceiver;
-use crate::backup::run::command::Output;
+use crate::backup::run::command::{self, Output};
 use crate::backup::run::paths::{Earlier, Scan};
 use crate::backup::shell::timed_out;
 use crate::backup::strategy::task::Task;
@@ -44,6 +44,22 @@ enum Sink<'a> {
     None,
     Output(Output<'a>),
     Blobs(&'a mut BlobReceiver),
+}
+
+/// Runs a hook on the observer of `agent`, or else on this replica.
+pub(crate) fn run_hook(
+    agent: Option<&AgentHandle>,
+    node: &str,
+    command: &str,
+    variables: &[(&str, &str)],
+    tally: &ProgressTracker,
+    stop_grace: Duration,
+    limit: Option<Duration>,
+) -> Result<(), Error> {
+    let Some(agent) = agent else {
+        return command::hook(node, command, variables, tally, stop_grace, limit);
+    };
+    agent.hook(node, Hook { stop_grace, limit, ..Hook::new(command, variables) }, tally)
 }
 
 impl AgentHandle {

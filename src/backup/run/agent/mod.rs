@@ -23,7 +23,7 @@ mod registry;
 mod step;
 mod worker;
 
-pub(super) use handle::AgentHandle;
+pub(super) use handle::{AgentHandle, run_hook};
 pub(crate) use protocol::SERVICE;
 pub(super) use protocol::{Hook, StrategyEdit};
 pub(super) use registry::Agents;

@@ -6,8 +6,7 @@
 use super::Scheduler;
 use crate::backup::file_id::FileId;
 use crate::backup::model::progress::ProgressTracker;
-use crate::backup::run::agent::{AgentHandle, Hook};
-use crate::backup::run::command;
+use crate::backup::run::agent::{AgentHandle, run_hook};
 use crate::backup::run::status::files::Node;
 use crate::backup::run::status::history::HISTORY;
 use crate::backup::run::status::record::{NodeRecord, TaskState};
@@ -51,7 +50,7 @@ impl Scheduler {
         let agent = owned.agent();
         let name = node.name.clone();
         let run = move || {
-            due.iter().for_each(|(task, why)| run_hook(&name, task, why, agent.as_ref()));
+            due.iter().for_each(|(task, why)| run_failed_hook(&name, task, why, agent.as_ref()));
             drop(running);
         };
         if let Err(error) = threads::spawn_child("backup hook", run) {
@@ -64,17 +63,13 @@ fn has_hook(task: &Task) -> bool {
     task.is_of_streams() && task.strategy.failed.is_some()
 }
 
-fn run_hook(node: &str, task: &Task, why: &str, agent: Option<&AgentHandle>) {
+fn run_failed_hook(node: &str, task: &Task, why: &str, agent: Option<&AgentHandle>) {
     let Some(command) = &task.strategy.failed else { return };
     let variables = [("KEEPFS_ERROR", why), ("KEEPFS_STRATEGY", &task.name)];
     let limit = task.strategy.timeouts.hook;
     let tally = ProgressTracker::default();
 
-    let ran = match agent {
-        Some(agent) => agent.hook(node, Hook { limit, ..Hook::new(command, &variables) }, &tally),
-        None => command::hook(node, command, &variables, &tally, Duration::ZERO, limit),
-    };
-    if let Err(error) = ran {
+    if let Err(error) = run_hook(agent, node, command, &variables, &tally, Duration::ZERO, limit) {
         log::error!("backup of {}, {}: {error}", escape::line(node), task.name);
     }
 }
