@@ -3,7 +3,7 @@
 
 use crate::backup_api::delivered_files::CommandHash;
 use crate::backup_api::directory::LACKS_FLAG;
-use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN};
+use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, code_of_child};
 use crate::cli::jobs::runner::{CommandEnd, Foreground};
 use crate::cli::print_error;
 use crate::error::Error;
@@ -152,8 +152,7 @@ impl<'a> ScriptRun<'a> {
             CommandEnd { status: ExitStatus::from_raw(i32::from(code) << 8), leftovers: Vec::new() }
         });
 
-        let code = status.code().or(status.signal().map(|signal| 128 + signal));
-        let code = code.and_then(|it| u8::try_from(it).ok()).unwrap_or(1);
+        let code = code_of_child(status);
         Ok(ScriptEnd { code, snapshot: end_run(&self.control, status, leftovers) })
     }
 }

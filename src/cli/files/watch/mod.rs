@@ -18,7 +18,7 @@ use crate::cli::access::TargetArgs;
 use crate::cli::access::watch::{Rescan, Resolution, WatchSource};
 use crate::cli::access::watchers::Place;
 use crate::cli::at;
-use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE};
+use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE, code_of_child};
 use crate::cli::print_error;
 use crate::cluster::watchers::{self, Progress, Record};
 use crate::daemon::signals;
@@ -32,7 +32,6 @@ use snapshot::{ChangeKind, WatchSnapshot};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
@@ -462,7 +461,7 @@ fn run_command(argv: &[OsString], path: &Path, event: ChangeKind) -> Result<u8, 
         Ok(status) if status.success() => Ok(0),
         Ok(status) => {
             print_error(format_args!("{}: the command failed ({status})", path.display()));
-            Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8)
+            Ok(code_of_child(status))
         }
         Err(error) => {
             let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_RUN };

@@ -1,6 +1,8 @@
 //! Exit codes of the subcommands that run a job.
 
 use rustix::process::WaitStatus;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 /// Another process holds the lock. This is `EX_TEMPFAIL` of sysexits.h.
 pub const BUSY: u8 = 75;
@@ -15,6 +17,15 @@ pub const NOT_FOUND: u8 = 127;
 
 /// Returns the exit code as a shell would: 128 plus the signal number if the command was killed.
 pub fn code(status: WaitStatus) -> u8 {
-    let signalled = status.terminating_signal().map(|signal| 128 + signal);
-    status.exit_status().or(signalled).and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
+    as_in_shell(status.exit_status(), status.terminating_signal())
+}
+
+/// Like [`code`], for a child of [`std::process::Command`].
+pub fn code_of_child(status: ExitStatus) -> u8 {
+    as_in_shell(status.code(), status.signal())
+}
+
+fn as_in_shell(code: Option<i32>, signal: Option<i32>) -> u8 {
+    let signalled = signal.map(|signal| 128 + signal);
+    code.or(signalled).and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }
