@@ -106,15 +106,15 @@ pub(crate) fn for_service() -> Option<&'static str> {
 
 /// Returns how to start this host's service, or else a new daemon, unless one is starting.
 pub(crate) fn for_any_daemon() -> String {
-    if let Some(starting) = StartingDaemon::any() {
-        return starting.to_string();
-    }
+    StartingDaemon::any().map_or_else(|| for_stopped_daemon().to_owned(), |it| it.to_string())
+}
 
-    let hint = for_service().unwrap_or(
+/// Like [`for_any_daemon`], for a caller that knows that none is starting.
+pub(crate) fn for_stopped_daemon() -> &'static str {
+    for_service().unwrap_or(
         "start a stopped one with its former command, or make a new cluster with `keepfs init`, \
          `keepfs up DIR` or `keepfs playground DIR`",
-    );
-    hint.to_owned()
+    )
 }
 
 /// Returns where a search for daemons has looked. It misses another user's daemon that has no mount

@@ -217,7 +217,7 @@ fn query(args: &Args) -> Result<Vec<Answer>, Error> {
 
     let all = query_all();
     if all.is_empty() {
-        let hint = start_hint::for_any_daemon();
+        let hint = start_hint::for_stopped_daemon();
         let message = match StartingDaemon::any() {
             Some(starting) => starting.to_string(),
             None => format!("no keepfs is running {}; {hint}", start_hint::search_scope()),
