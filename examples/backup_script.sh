@@ -1,7 +1,7 @@
 #!/bin/sh
-# Runs a backup script so that its files become one snapshot, and prints the line for a crontab. The
-# script writes into MOUNT/backup/node/NAME/backup, which it finds in $KEEPFS_BACKUP_DIR. Each run
-# replaces the files of the last. Give `store` the flag --add if the script rotates them itself.
+# Runs a backup script so that its files become one snapshot, and prints the lines for a crontab.
+# The script writes into MOUNT/backup/node/NAME/backup, which it finds in $KEEPFS_BACKUP_DIR. Each
+# run replaces the files of the last. Give `store` the flag --add if the script rotates them itself.
 #
 #   examples/backup_script.sh /mnt/k/a app /usr/local/bin/nightly-backup
 set -eu
@@ -17,4 +17,5 @@ mkdir -p "$node/backup"
 keepfs backup store "$node" -- "$script"
 
 keepfs backup ls "$node"
+echo PATH=/usr/local/bin:/usr/bin:/bin
 echo "0 2 * * *  keepfs backup store $node -- $script"

@@ -6,4 +6,6 @@
 [ $# -ge 3 ] || { echo "usage: $0 MOUNT NAME COMMAND..." >&2; exit 2; }
 mount=$1 name=$2
 shift 2
+# `keepfs install` puts the program there, and cron does not search it.
+PATH=$PATH:/usr/local/bin
 exec keepfs once "$name" --at "$mount" --per day --retry --wait-online -- "$@"

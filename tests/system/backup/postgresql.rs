@@ -4,7 +4,7 @@ use crate::support::has_programs;
 use crate::system::restarts::run_on;
 
 fn run(scenario: &str) {
-    if has_programs(&["pg_basebackup", "sudo"]) {
+    if has_programs(&["cron", "pg_basebackup", "sudo"]) {
         run_on(&["observer"], &format!("../backup/scenarios/{scenario}"), &String::new);
     }
 }

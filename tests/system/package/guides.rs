@@ -166,7 +166,8 @@ fn compare(host: &Host, runner: &str, command: &str, shown: &str) -> Result<Stri
 
 #[test]
 fn every_block_works_and_the_backups_survive() {
-    let programs = ["jq", "nc.openbsd", "pg_ctlcluster", "restic", "rsync", "sqlite3", "zstd"];
+    let programs =
+        ["cron", "jq", "nc.openbsd", "pg_ctlcluster", "restic", "rsync", "sqlite3", "zstd"];
     if !has_programs(&programs) || !has_zookeeper() {
         return;
     }

@@ -49,9 +49,18 @@ start_postgres() {
 
 run_sh() { timeout 120 bash -eo pipefail -c "$1"; }
 failing() { ! run_sh "$1"; }
-crontab_line() { run_sh "$(cut -d ' ' -f 6- <<<"$1")"; }
 # It must still run after three seconds.
 service() { timeout 3 bash -ec "$1" && false || [ $? = 124 ]; }
+
+# It must work with the package's program, and with only that of `keepfs install`.
+crontab_lines() {
+    unshare --mount bash cron.sh root <<<"$1"
+
+    keepfs install --root installed
+    mv installed/usr/local/bin/keepfs /usr/local/bin
+    unshare --mount bash -ec 'mount --bind /dev/null /usr/bin/keepfs; bash cron.sh root' <<<"$1"
+    rm -r installed /usr/local/bin/keepfs
+}
 
 run_python() {
     timeout 120 python3 -c "from kazoo.client import KazooClient

@@ -56,7 +56,10 @@ interrupt_copy() {
     insert h $1
     soon has_health failed pg-wal
 }
-base_backup() { on $1 postgres "$(block crontab | cut -d ' ' -f 6-)" >>$1.pg.log 2>&1; }
+base_backup() {
+    { echo "PGHOST=$work/$1.socket"; block crontab; } |
+        on $1 root "unshare --mount bash '$here/../package/cron.sh' postgres" >>$1.pg.log 2>&1
+}
 # Kills the server of host $1, and all that it has started.
 kill_server() {
     local all=$(grep -lsz "^PGDATA=$work/$1.pg$" /proc/[0-9]*/environ | cut -d / -f 3 || :)
