@@ -8,6 +8,9 @@
 //! The same holds for a directory's permissions: until the reply, the kernel lets the old users in.
 //!
 //! Only earlier replies keep a reply's entry hidden, so such waits form no cycle.
+//!
+//! The kernel takes a reply a moment after it was sent. Until the caller has been woken, other
+//! processes on its host still follow the old name.
 
 use crate::tree::{Change, Ino, Tree, Zxid};
 use crate::util::rules::Rule;

@@ -1,4 +1,6 @@
 //! Finds the paths whose watchers' commands have failed.
+//!
+//! It examines 16,384 watchers, and reports 64 paths with up to eight hosts each.
 
 use super::failed_jobs::scan_directory;
 use super::fingerprint::Fingerprint;

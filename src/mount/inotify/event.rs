@@ -1,4 +1,6 @@
 //! Translates applied changes into the events that a watcher would see if they were made locally.
+//!
+//! A change is reported under at most 64 of a file's hard links.
 
 use super::overlay::{Overlay, OverlayInode};
 use crate::tree::{Applied, Attributes, Change, Ino, Kind, Name, Notice, Tree, Zxid};

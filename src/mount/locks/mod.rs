@@ -10,6 +10,8 @@
 //! The kernel forwards locks only if INIT asks for `FUSE_FLOCK_LOCKS` and `FUSE_POSIX_LOCKS`.
 //! Without the first, `flock` succeeds but excludes only local processes, so keepfs refuses to
 //! mount.
+//!
+//! `F_GETLK` gives pid 0 for a holder on another host.
 
 mod call;
 mod close_detection;

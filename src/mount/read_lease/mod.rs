@@ -4,6 +4,9 @@
 //! and attributes expire with it, so every path then leads to a request, and that waits for the
 //! next barrier. After `op_timeout` without one, the mount is offline. Names and attributes then
 //! come from its last tree, so that changes can fail at once, but contents go on waiting.
+//!
+//! If the daemon is paused just before it sends a reply, the kernel takes that reply late. It can
+//! then keep an old name or attribute for up to 360 ms after the daemon continues.
 
 mod admission;
 

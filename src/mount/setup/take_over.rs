@@ -1,4 +1,7 @@
 //! Takes over the mount that an earlier daemon has left with its keeper.
+//!
+//! If that daemon had no session, this one waits three seconds for the old guard. Calls can fail
+//! meanwhile, but open files stay usable.
 
 use super::persistent::{Persistence, Persistent, Requests, fixed, start_root_note};
 use super::{Connection, MountHandle, attach, is_root, subtree};

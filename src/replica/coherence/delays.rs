@@ -2,6 +2,9 @@
 //!
 //! Each period in which an observer confirms something raises its score if a confirmation was late,
 //! and lowers it otherwise. One long pause thus counts once. Times are nanoseconds.
+//!
+//! An observer's wait for other hosts does not count as its own delay. So one that keeps creating
+//! or renaming files can go unreported beside a host that is about equally slow.
 
 use crate::session::ClientId;
 use crate::tree::Zxid;

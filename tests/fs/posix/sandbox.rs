@@ -269,7 +269,7 @@ impl Sandbox {
     ///
     /// A kernel keeps a directory that is in use under its old parent until the new name is looked
     /// up, which keepfs does about 20 ms later. Until then, renaming it fails with ESTALE on that
-    /// host. See "Races on names" in docs/reference/limits.md.
+    /// host. See "Races on names" in docs/reference/limits/files.md.
     fn look_up_everywhere(&self) {
         for root in &self.roots {
             walk(root);

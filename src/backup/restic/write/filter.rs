@@ -1,4 +1,7 @@
 //! Decides which entries below a root belong in a snapshot.
+//!
+//! A snapshot records what it left out, so that `--delete` spares it. If that record would exceed 1
+//! MiB, it lacks the files of daemons, which then are spared only while their mark is valid.
 
 use crate::backup::engine::Selection;
 use crate::backup::excludes::{Excludes, real_path};

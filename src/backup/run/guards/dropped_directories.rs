@@ -5,6 +5,9 @@
 //! The last snapshot with their files is held, and only an operator releases it. Until then, runs
 //! that leave the directory out warn, and hold no further snapshot for it: its files may come and
 //! go every day.
+//!
+//! Runs remember 200 such directories for the same paths, and warn of 20 at a time. Any further one
+//! gets a hold each time that it drops out, and no warning.
 
 use crate::backup::engine::Engine;
 use crate::backup::model::manifest::Manifest;

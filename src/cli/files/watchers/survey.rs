@@ -1,4 +1,7 @@
 //! Finds the watchers of a path, and whether each has applied what its own path holds now.
+//!
+//! If a path is created and removed again, its watcher can seem current for two seconds while its
+//! command runs.
 
 use crate::admin::find_mount::destination;
 use crate::cli::access::watchers::WatcherAccess;

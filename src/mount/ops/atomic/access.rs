@@ -2,6 +2,10 @@
 //!
 //! The kernel keeps one mode for an inode, and checks each `open` against that. While processes see
 //! different versions, it may be the mode of any of them, so OPEN checks again.
+//!
+//! A descriptor that was opened while a draft waited fails with EACCES, or its mapping with SIGBUS,
+//! once it reaches a version that its user may not read. A draft's `chmod` or `chown` that may take
+//! a reader's right away waits for the other hosts, and changes the old version's `ctime`.
 
 use crate::edits::graft::explain;
 use crate::mount::drafts::{Draft, Progress};

@@ -2,6 +2,10 @@
 //!
 //! A write is committed before it is answered, so the caller sees its error. An error at `close`
 //! would never reach a shell.
+//!
+//! Only `O_APPEND` writes at the end that the file has at the commit. `pwritev2` with `RWF_APPEND`
+//! can overwrite another host's append, and a descriptor's position after an append is not
+//! reliable.
 
 use crate::mount::drafts::{Draft, Edit};
 use crate::mount::handles::Takeover;
