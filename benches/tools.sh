@@ -5,7 +5,8 @@
 #
 # Needs root, glusterfs-server, git, jq and rsync. Everything runs in namespaces of its own, with its
 # data in $TMPDIR. After one round to warm up, the systems take turns in $ROUNDS rounds. $ROWS selects
-# workloads. Prints the median times in milliseconds, and the median of each round's ratios.
+# workloads. Prints the median times in milliseconds, the median of each round's ratios, and the
+# commits in the plain directory.
 set -euo pipefail
 export KEEPFS_NOTIFY=off
 if [ $$ != 1 ]; then
@@ -71,6 +72,8 @@ cat_200() { for n in {1..200}; do cat "$2/hosts"; done >/dev/null; }
 rows=${ROWS:-untar_500 grep_500_elsewhere sed_100 rm_500 rsync_500 publish_500 clone_500 awk_600k
     lines_500 echo_200 cat_200}
 
+commits() { jq .applied "${here[plain]}/.keepfs/status.json"; }
+
 run_round() {
     for system in "${!here[@]}"; do mkdir "${here[$system]}/$1"; done
 
@@ -79,9 +82,11 @@ run_round() {
             [[ $row != publish_500 || $system =~ plain|atomic ]] || continue
             # keepfs would wait for the data that GlusterFS has left unsynced.
             sync -f .
+            local before=$(commits)
             local start=${EPOCHREALTIME/./}
             $row "${here[$system]}/$1" "${there[$system]}/$1"
             (($1 == 0)) || echo "$((${EPOCHREALTIME/./} - start))e-3" >>"$row.$system"
+            (($1 == 0)) || echo $(($(commits) - before)) >>"$row.$system.commits"
         done
     done
 }
@@ -101,11 +106,12 @@ mkdir "${here[atomic]}"
 make_inputs
 for round in $(seq 0 "${ROUNDS:-5}"); do run_round "$round"; done
 
-echo '| Workload | Plain | Atomic | GlusterFS | GlusterFS/atomic | Plain/atomic | Earlier/plain |'
-echo '|---|---|---|---|---|---|---|'
+echo '| Workload | Plain | Atomic | GlusterFS | GlusterFS/atomic | Plain/atomic | Earlier/plain |' \
+    'Commits |'
+echo '|---|---|---|---|---|---|---|---|'
 for row in $rows; do
     echo "| $row | $(time_of "$row.plain") | $(time_of "$row.atomic") | $(time_of "$row.gluster")" \
         "| $(ratio "$row".{gluster,atomic}) | $(ratio "$row".{plain,atomic})" \
-        "| $(ratio "$row".{earlier,plain}) |"
+        "| $(ratio "$row".{earlier,plain}) | $(median %d <"$row.plain.commits") |"
 done
 echo "rsync/publish: $(ratio {rsync,publish}_500.plain)"
