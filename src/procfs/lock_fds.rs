@@ -6,6 +6,7 @@
 
 use super::Process;
 use super::fd_scan::{self, open_flags};
+use super::open_files::are_distinct;
 use super::processes::{self, field};
 use bincode::{Decode, Encode};
 use std::collections::BTreeSet;
@@ -55,15 +56,23 @@ impl SavedFd {
 
 impl ReadOnlyFd {
     /// Returns the read-only descriptors that `thread` has on the same file as its descriptor
-    /// `locked`.
-    pub fn all_of(thread: u32, locked: RawFd) -> Vec<ReadOnlyFd> {
+    /// `locked`. If that `is_only_reader` of the file, the others can only be copies of it, which
+    /// the kernel tells far sooner than it renders an `fdinfo`.
+    pub fn all_of(thread: u32, locked: RawFd, is_only_reader: bool) -> Vec<ReadOnlyFd> {
         let process = processes::process_of(thread).and_then(Process::of);
         let (Some(process), Ok(all)) = (process, super::descriptors(thread)) else {
             return Vec::new();
         };
         let numbers = all.take(DESCRIPTORS_MAX).map(|it| it.number).filter(move |it| *it != locked);
-        let items = Box::new(numbers.chain([locked]).map(move |number| (thread, number)));
-        let infos = fd_scan::all(items, |(id, at)| Some((at, fd_scan::try_fdinfo(id, at).ok()?)));
+        let original = is_only_reader.then_some((thread, locked));
+        let items = Box::new(numbers.chain([locked]).map(move |number| (thread, number, original)));
+        let infos = fd_scan::all(items, |(id, at, original)| {
+            if original.is_some_and(|original| are_distinct(original, (id, at))) {
+                return None;
+            }
+            Some((at, fd_scan::try_fdinfo(id, at).ok()?))
+        });
+
         let file = infos.iter().find(|it| it.0 == locked).and_then(|(_, info)| file_of(info));
         let Some(file) = file else { return Vec::new() };
         let readers = infos.iter().filter(|(_, info)| is_read_only_on(info, file));

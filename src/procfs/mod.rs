@@ -281,9 +281,13 @@ pub(crate) fn descriptor_path(id: u32, number: RawFd) -> PathBuf {
 pub fn descriptors(id: u32) -> io::Result<impl Iterator<Item = Descriptor>> {
     assert_not_driver("the descriptors of a process");
 
-    let entries = fs::read_dir(format!("/proc/{id}/fdinfo"))?;
+    // The first read of `fs::read_dir` would list over 1,000 entries, however few are taken.
+    let entries = rustix::fs::Dir::new(fs::File::open(format!("/proc/{id}/fdinfo"))?)?;
     Ok(entries.filter_map(move |entry| {
-        Some(Descriptor { process: id, number: entry.ok()?.file_name().to_str()?.parse().ok()? })
+        Some(Descriptor {
+            process: id,
+            number: entry.ok()?.file_name().to_str().ok()?.parse().ok()?,
+        })
     }))
 }
 

@@ -83,14 +83,18 @@ fn detached_device(process: u32, number: RawFd) -> Option<String> {
 impl OpenDescriptor {
     /// Returns whether the kernel says that two calls of `open` have made the descriptors.
     pub fn is_distinct_from(self, other: OpenDescriptor) -> bool {
-        // The comparison waits for an `execve` of either process.
-        let orders = fd_scan::all(Box::new([[self, other]].into_iter()), |pair| {
-            let [first, second] = pair.map(|it| it.process as libc::c_long);
-            let [one, other] = pair.map(|it| libc::c_long::from(it.number));
-            // SAFETY: the call takes no pointer.
-            Some(unsafe { libc::syscall(libc::SYS_kcmp, first, second, KCMP_FILE, one, other) })
-        });
-
-        orders.iter().any(|order| *order > 0)
+        let pair = [self, other].map(|it| (it.process, it.number));
+        let compare = |[one, other]: [_; 2]| Some(are_distinct(one, other));
+        fd_scan::all(Box::new([pair].into_iter()), compare).contains(&true)
     }
+}
+
+/// Returns whether the kernel says that two calls of `open` have made two descriptors, each given
+/// with its thread. Waits for an `execve` of either process, so call it within a scan.
+pub(super) fn are_distinct(one: (u32, RawFd), other: (u32, RawFd)) -> bool {
+    let [first, second] = [one.0, other.0].map(|thread| thread as libc::c_long);
+    let [one, other] = [one.1, other.1].map(libc::c_long::from);
+
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::syscall(libc::SYS_kcmp, first, second, KCMP_FILE, one, other) > 0 }
 }

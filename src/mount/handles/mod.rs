@@ -303,9 +303,9 @@ impl Handles {
         self.table.lock().open.get(&ino).is_some_and(|open| open.writers > 0)
     }
 
-    /// Returns whether the inode has a read-only handle on this mount.
-    pub fn has_readers(&self, ino: Ino) -> bool {
-        self.table.lock().open.get(&ino).is_some_and(|open| open.handles > open.writers)
+    /// Returns the number of the inode's read-only handles on this mount.
+    pub fn reader_count(&self, ino: Ino) -> usize {
+        self.table.lock().open.get(&ino).map_or(0, |open| open.handles - open.writers)
     }
 
     /// Returns the inode's other handles that have the same access mode as the writer `handle`.

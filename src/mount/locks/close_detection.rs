@@ -120,14 +120,16 @@ impl Locks {
         let this = Arc::clone(self);
         self.core.pending.pool.run(move || {
             let locked = this.locked_descriptor(locker, range);
-            let fds = locked.map(|locked| ReadOnlyFd::all_of(locker.pid, locked));
+            let is_only_reader = this.core.handles.reader_count(range.ino) == 1
+                && this.core.handles.get(range.fh).is_some_and(|handle| !handle.is_writable());
+            let fds = locked.map(|locked| ReadOnlyFd::all_of(locker.pid, locked, is_only_reader));
             on_done(&this, fds.unwrap_or_default().into());
         });
     }
 
     /// Returns whether closing a read-only descriptor might release this lock.
     fn needs_close_detection(&self, range: Range) -> bool {
-        self.core.handles.has_readers(range.ino)
+        self.core.handles.reader_count(range.ino) > 0
             && !self.close_detector.state.lock().open_file_owners.contains(&(range.fh, range.owner))
     }
 
