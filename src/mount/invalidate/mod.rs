@@ -25,6 +25,7 @@ mod watermark;
 
 use crate::cluster::feed::Reader;
 use crate::cluster::{CacheSubscriber, Event};
+use crate::mount::history::PastInode;
 use crate::mount::in_flight::InFlight;
 use crate::mount::kernel::{KernelNotifier, Pages, WasCached};
 use crate::mount::{Mount, inotify};
@@ -79,10 +80,12 @@ const INLINE_INODES_MAX: usize = 64;
 
 /// Returns the invalidations that a batch requires. `session` is the mount's own.
 fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> InvalidationPlan {
+    let mut plan = InvalidationPlan::default();
+    plan.inodes.extend(erased_files(mount).into_iter().map(|ino| (ino, Pages::Invalidate)));
+
     let is_indeterminate = mount.core.invalidation.indeterminate.is_active();
     let tree = mount.core.cluster.tree();
     let context = PlanContext { tree: &tree, inodes: &mount.core.cache.inodes };
-    let mut plan = InvalidationPlan::default();
     for applied in applied {
         let by_kernel =
             Some(applied.origin) == session && !is_indeterminate && !may_adopt(applied, &tree);
@@ -98,6 +101,18 @@ fn plan(mount: &Mount, session: Option<SessionId>, applied: &[Applied]) -> Inval
         }
     }
     plan
+}
+
+/// Returns the open files of the history if an erasure, which ends all views, is not visible yet.
+/// The others cannot be reached without a request.
+fn erased_files(mount: &Mount) -> Vec<Ino> {
+    let erasure = mount.core.cluster.tree().last_erasure();
+    if erasure <= mount.core.invalidation.watermark.reached() {
+        return Vec::new();
+    }
+
+    let open = mount.core.handles.all().into_iter().map(|handle| handle.ino);
+    open.filter(|ino| PastInode::of(*ino).is_some()).collect()
 }
 
 fn has_notice(applied: &Applied, notice: Notice) -> bool {
@@ -119,6 +134,7 @@ fn invalidate_inline(mount: &Mount, plan: &InvalidationPlan) -> bool {
     let cannot_block = plan.names.is_empty()
         && plan.uncacheable_dirs.is_empty()
         && plan.inodes.len() <= INLINE_INODES_MAX
+        && plan.inodes.values().all(|pages| *pages == Pages::Keep)
         && !plan.inodes.keys().any(|ino| mount.core.cache.inodes.may_hold_pages(*ino));
     let invalidate = |ino: &Ino| invalidate_once(mount, *ino, Pages::Keep) == Some(WasCached::Yes);
     cannot_block && plan.inodes.keys().all(invalidate)

@@ -1,5 +1,6 @@
 //! Conversion of inode attributes to FUSE's types, and the timeouts of the kernel's caches.
 
+use crate::cluster::READ_LEASE;
 use crate::tree::{Attributes, Ino, Kind, Role, Time, TimeOrStamp, Tree};
 use fuser::{FileAttr, FileType, Generation, INodeNo, TimeOrNow};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,6 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// How long the kernel may cache what needs no read lease: the entries and attributes of a relaxed
 /// mount, and of immutable files.
 pub const TTL: Duration = Duration::from_secs(3600);
+/// How long the kernel may cache what never changes, but can cease to exist unnoticed, as in a
+/// crash of the daemon.
+pub const TTL_BRIEF: Duration = Duration::from_nanos(READ_LEASE);
 /// The timeout that disables caching.
 pub const TTL_NONE: Duration = Duration::ZERO;
 /// The generation of every inode. It is constant because inode numbers are never reused.

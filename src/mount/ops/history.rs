@@ -1,7 +1,9 @@
 //! The FUSE requests within `.keepfs/history`.
 //!
-//! The kernel checks the modes of the past. The present ones are checked here, so the kernel may
-//! cache neither names nor attributes.
+//! The kernel checks the modes of the past. The present ones are checked here, for each caller, so
+//! the kernel may cache no name. Nor may it cache the attributes of a directory, whose GETATTR is
+//! the only request before a cached listing. It caches those of other files, which a caller reaches
+//! only by its own LOOKUP or by a descriptor. An erasure invalidates the files that are open.
 
 use super::dir_reply::{DirReply, tree_cookie};
 use crate::cluster::history::When;
@@ -10,7 +12,7 @@ use crate::edits::history::Viewer;
 use crate::mount::control::Text;
 use crate::mount::handles::{Handle, HandleKind};
 use crate::mount::history::{DIRECTORY, PastInode, REQUEST_FILE, requests};
-use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
+use crate::mount::kernel::attr::{self, GENERATION, TTL_BRIEF, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::{Caller, Mount};
 use crate::tree::history::{Focus, Past};
@@ -19,6 +21,7 @@ use fuser::{Errno, FileAttr, FileHandle, FileType, FopenFlags, INodeNo};
 use fuser::{ReplyAttr, ReplyData, ReplyEntry, ReplyIoctl, ReplyOpen};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Mount {
     /// Returns the ids with which the caller reads the history and the control files.
@@ -127,7 +130,7 @@ impl Mount {
                 mount.past_attr(past, PastInode { ino, ..at })
             });
             match found {
-                Ok(attr) => reply.entry(&TTL_NONE, &attr, GENERATION),
+                Ok(attr) => reply.entry_with_ttls(&attr_ttl(&attr), &TTL_NONE, &attr, GENERATION),
                 Err(errno) => reply.error(errno),
             }
         });
@@ -137,7 +140,7 @@ impl Mount {
         let Some(at) = PastInode::of(ino) else { return reply.attr(&TTL_NONE, &fixed_attr(ino)) };
         self.with_past(caller, (at, Some(0)), move |mount, past| {
             match past.and_then(|past| mount.past_attr(past, at)) {
-                Ok(attr) => reply.attr(&TTL_NONE, &attr),
+                Ok(attr) => reply.attr(&attr_ttl(&attr), &attr),
                 Err(errno) => reply.error(errno),
             }
         });
@@ -257,6 +260,11 @@ pub(super) fn fixed_attr(ino: Ino) -> FileAttr {
         _ => (FileType::RegularFile, 0o666),
     };
     FileAttr { ino: INodeNo(ino.0), kind, perm, nlink: 1, ..attr::negative_entry() }
+}
+
+/// Returns how long the kernel may cache the attributes of a past inode.
+fn attr_ttl(attr: &FileAttr) -> Duration {
+    if attr.kind == FileType::Directory { TTL_NONE } else { TTL_BRIEF }
 }
 
 /// Returns `false` for tickets and backup streams, whose queues and data the history lacks.

@@ -127,6 +127,40 @@ fn a_user_needs_the_permission_then_and_now() {
     sh(&Cluster::start(1), script);
 }
 
+/// H4
+#[test]
+fn a_user_gets_nothing_that_the_kernel_has_cached_for_another() {
+    if !can_run() {
+        return;
+    }
+    let script = r#"
+        chmod 755 .; mkdir -p $a/d/sub $a/vault; chmod 700 $a/vault; cd $a/d
+        echo text | tee f moved sub/f; ln -s f sub/link; z=$(get zxid .); cd $past/$z/d
+        refused() { "$@"; fails denied other "$@"; }
+        other cat f moved sub/link; other ls -l sub
+        chmod 600 $a/d/f; mv $a/d/moved $a/vault; chmod 700 $a/d/sub
+        refused cat f; refused stat moved; refused stat sub/f; refused readlink sub/link
+        refused ls sub; cd sub; refused ls; refused stat f; refused cat f"#;
+    sh(&Cluster::start(1), script);
+}
+
+/// H6
+#[test]
+fn an_erasure_reaches_the_files_that_the_kernel_has_cached() {
+    if !can_run() {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    cluster.add_observer(None, Vec::new());
+    let script = r#"
+        echo hunter2 > $a/key; z=$(get zxid $a); rm $a/key; sync $b; key=.keepfs/history/$z/key
+        exec 8<$a/$key 9<$b/$key; is $(head -c3 <&8)$(head -c3 <&9) hunhun
+        $k history --erase $a/key; sync $b
+        for fd in 8 9; do fails Stale dd bs=1 count=1 <&$fd; fails Stale cat <&$fd; done
+        for m in $a $b; do fails 'No such' stat $m/$key; done"#;
+    sh(&cluster, script);
+}
+
 /// H5, H6
 #[test]
 fn history_and_erasure_reach_every_host_and_survive_a_restart() {
