@@ -24,6 +24,11 @@ pub fn directory_name(manifest: &str, kind: &str) -> String {
     }
 }
 
+/// Returns the names that the directory of a manifest's snapshot can have.
+pub(crate) fn directory_names(manifest: &str) -> [String; KINDS.len()] {
+    KINDS.map(|kind| directory_name(manifest, kind))
+}
+
 /// Returns the manifest name for a snapshot's directory name, or `None` if the name has another
 /// form.
 pub fn manifest_name(directory: &str) -> Option<String> {

@@ -6,7 +6,7 @@
 use crate::mount::MountCore;
 use crate::mount::backup::is_loose_name;
 use crate::mount::kernel::Pages;
-use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_NONE};
+use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_BRIEF, TTL_NONE};
 use crate::procfs::mountinfo;
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::ReplyEntry;
@@ -66,6 +66,15 @@ impl MountCore {
         let is_queue = tree.claims_of(directory).is_some();
 
         if differs_by_process || may_change_inode || is_queue { TTL_NONE } else { TTL }
+    }
+
+    /// Returns how long the kernel may cache a node's `snapshots`, or a snapshot or `latest` in it.
+    /// It caches no other entry of these directories.
+    pub(super) fn snapshot_entry_ttl(&self, directory: Ino) -> Duration {
+        match self.cache.dir_locks.is_contested(directory) {
+            true => TTL_NONE,
+            false => self.read_lease.ttl().min(TTL_BRIEF),
+        }
     }
 
     /// Counts a lookup of the inode and replies with its entry.

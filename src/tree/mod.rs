@@ -86,6 +86,7 @@ pub use access::fence::FENCE_XATTR;
 pub(crate) use access::fence::{FENCE_COUNT_XATTR, LOCKED_XATTR, STORED_XATTR};
 pub(crate) use access::own_strategy::{Binding, ENROLL_AGAIN, UNREVIEWED};
 pub(crate) use access::permission::Permission;
+pub(crate) use access::reserved::SNAPSHOTS_NAME;
 pub use access::root_squash::{NOBODY, SQUASH_XATTR};
 #[cfg(test)]
 pub(crate) use access_tests::backup_nodes as backup_node_tests;

@@ -285,7 +285,7 @@ fn tar_members_are_browsable_and_deduplicated() {
 }
 
 /// A snapshot store that lists `files/` at once, but blocks the listing of a subdirectory until its
-/// channel is closed.
+/// channel is closed. A manifest is its own name, with a final `!` if the snapshot is incomplete.
 struct SlowStore(crossbeam_channel::Receiver<()>);
 
 struct EmptyStream;
@@ -302,10 +302,11 @@ impl StreamSource for EmptyStream {
 
 impl SnapshotStore for SlowStore {
     fn describe(&self, manifest: &[u8]) -> Option<SnapshotSummary> {
-        let name = directory_name(std::str::from_utf8(manifest).ok()?, "full");
+        let text = std::str::from_utf8(manifest).ok()?;
+        let name = directory_name(text.trim_end_matches('!'), "full");
         Some(SnapshotSummary {
             name,
-            is_complete: true,
+            is_complete: !text.ends_with('!'),
             stream: None,
             dump: None,
             has_files: true,
@@ -349,6 +350,60 @@ impl SnapshotStore for SlowStore {
     fn open_stream(&self, _: &Snapshot) -> io::Result<Box<dyn StreamSource>> {
         Ok(Box::new(EmptyStream))
     }
+}
+
+/// B21: the kernel's cache shows no `latest` or snapshot that a change has outdated.
+#[test]
+fn cached_snapshots_follow_each_change_of_the_manifests() {
+    if !can_mount() {
+        return;
+    }
+    let mounted = Mounted::start(1);
+    let writer = mounted.node(0).attach(b"writer");
+    let session = writer.wait_for_session().unwrap();
+    let submit = |command| drop(writer.submit_and_wait(session, command).unwrap());
+    fs::create_dir(mounted.root(0).join("backup/node/web")).unwrap();
+    let host = writer.tree().lookup(Ino::BACKUP_NODE, b"web").unwrap();
+    let record = |name: &[u8]| {
+        submit(Command::RecordSnapshot {
+            host,
+            name: name.into(),
+            size: None,
+            manifest: name.into(),
+        });
+    };
+    let version = |name: &str| {
+        let tree = writer.tree();
+        let manifest = tree.at_path(format!("/backup/node/web/snapshots/{name}").as_bytes());
+        tree.attributes(manifest.unwrap()).unwrap().mzxid
+    };
+
+    let mount_point = tempfile::tempdir().unwrap();
+    let mut config = MountConfig::new(mount_point.path());
+    config.snapshots = Some(Arc::new(SlowStore(crossbeam_channel::never())));
+    let mount = Mount::start(Arc::new(mounted.node(0).attach(b"reader")), config).unwrap();
+    let snapshots = mount_point.path().join("backup/node/web/snapshots");
+    let latest = || fs::read_link(snapshots.join("latest")).ok();
+    let has = |name: &str| snapshots.join(name).join("files/slow").exists();
+
+    record(b"1-a");
+    assert_eq!(latest(), Some("1-full-a".into()));
+    record(b"2-b");
+    assert_eq!(latest(), Some("2-full-b".into()));
+
+    let (name, manifest) = (b"2-b"[..].into(), b"2-b!"[..].into());
+    submit(Command::AmendSnapshot { host, name, seen: version("2-b"), manifest, shows: None });
+    assert_eq!(latest(), Some("1-full-a".into()));
+
+    assert!(has("1-full-a"));
+    submit(Command::ForgetSnapshot { host, name: b"1-a"[..].into(), seen: version("1-a") });
+    assert_eq!((latest(), has("1-full-a"), has("2-full-b")), (None, false, true));
+
+    submit(Command::ForgetSnapshot { host, name: b"2-b"[..].into(), seen: version("2-b") });
+    assert!(snapshots.exists());
+    fs::remove_dir(mounted.root(0).join("backup/node/web/snapshots")).unwrap();
+    assert!(!snapshots.exists());
+    mount.unmount();
 }
 
 /// B21: a read that waits for a slow disk or peer blocks no other request, and its process can be

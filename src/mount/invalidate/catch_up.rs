@@ -139,6 +139,7 @@ impl Invalidator {
             }
             if inode.is_none_or(is_changed) {
                 plan.inodes.insert(ino, Pages::Invalidate);
+                plan.add_latest(ino, &context);
             }
         }
         plan

@@ -1,10 +1,12 @@
 //! Computation of the invalidations that a batch of changes requires.
 
 use super::entries::EntrySet;
+use crate::backup_api::snapshots::directory_names;
+use crate::mount::backup::snapshots::LATEST;
 use crate::mount::kernel::attr::may_cache_entries;
 use crate::mount::kernel::lookup_counts::LookupCounts;
 use crate::mount::kernel::{Dentry, Pages};
-use crate::tree::{Change, Ino, Kind, Name, Tree};
+use crate::tree::{Change, Ino, Kind, Name, Role, SNAPSHOTS_NAME, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The inodes and entries to invalidate for one batch, without duplicates.
@@ -23,6 +25,12 @@ pub struct PlanContext<'a> {
     pub inodes: &'a LookupCounts,
 }
 
+impl PlanContext<'_> {
+    fn is_snapshots(&self, directory: Ino) -> bool {
+        self.tree.attributes(directory).is_some_and(|it| it.role == Role::Snapshots)
+    }
+}
+
 impl InvalidationPlan {
     /// Adds a change that the kernel knows nothing about, such as one made by another session.
     pub fn add_remote(&mut self, change: &Change, context: &PlanContext<'_>) {
@@ -32,7 +40,10 @@ impl InvalidationPlan {
                 self.add_role_change(*ino, context);
                 self.add_znode_listing(*ino, context);
             }
-            Change::Data { ino, .. } | Change::Stored { ino, .. } => self.add_data(*ino, context),
+            Change::Data { ino, .. } | Change::Stored { ino, .. } => {
+                self.add_data(*ino, context);
+                self.add_amended_manifest(*ino, context);
+            }
             // The invalidation can come late, when something is mounted on the new name.
             Change::Added { parent, name, ino } => {
                 self.add_entry(*parent, name, Dentry::Expire, context);
@@ -86,6 +97,7 @@ impl InvalidationPlan {
                 if is_stream || context.inodes.may_hold_pages(*ino) {
                     self.add_data(*ino, context);
                 }
+                self.add_amended_manifest(*ino, context);
             }
             Change::Added { parent, .. }
             | Change::Removed { parent, .. }
@@ -130,11 +142,35 @@ impl InvalidationPlan {
             return;
         }
         self.add_data(parent, context);
-        if may_cache_entries(context.tree, parent) {
-            let planned = self.names.entry((parent, name.clone())).or_insert(dentry);
-            if dentry == Dentry::Drop {
-                *planned = Dentry::Drop;
+        if may_cache_entries(context.tree, parent) || **name == *SNAPSHOTS_NAME {
+            self.add_name(parent, name, dentry);
+        } else if context.is_snapshots(parent) {
+            for shown in directory_names(&String::from_utf8_lossy(name)) {
+                self.add_name(parent, shown.as_bytes(), dentry);
             }
+            self.add_latest(parent, context);
+        }
+    }
+
+    fn add_name(&mut self, parent: Ino, name: &[u8], dentry: Dentry) {
+        let planned = self.names.entry((parent, name.into())).or_insert(dentry);
+        if dentry == Dentry::Drop {
+            *planned = Dentry::Drop;
+        }
+    }
+
+    /// Adds `latest` if the directory is a node's `snapshots`. An expired entry could be renewed by
+    /// a reply that the kernel has not processed yet, so it is dropped.
+    pub(super) fn add_latest(&mut self, directory: Ino, context: &PlanContext<'_>) {
+        if context.is_snapshots(directory) && context.inodes.is_held(directory) {
+            self.add_name(directory, LATEST, Dentry::Drop);
+        }
+    }
+
+    /// Adds `latest` if the file is a manifest, which says whether its snapshot is complete.
+    fn add_amended_manifest(&mut self, file: Ino, context: &PlanContext<'_>) {
+        if let Some(directory) = context.tree.directory_of(file) {
+            self.add_latest(directory, context);
         }
     }
 

@@ -8,9 +8,10 @@ use crate::mount::kernel::attr::{GENERATION, TTL, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::read_lease::{Read, Scope, Subject};
 use crate::mount::{Caller, Mount};
-use crate::tree::{Ino, Name, Refusal};
+use crate::tree::{Ino, Name, Refusal, Role};
 use fuser::{Errno, ReplyData, ReplyEntry};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Mount {
     pub(in crate::mount) fn lookup(
@@ -45,7 +46,7 @@ impl Mount {
             return reply.error(Errno::ESTALE);
         }
         let ttl = self.core.entry_ttl(&tree, parent, name);
-        let reply_ttl = if self.inotify.replay.is_reserved(parent, name) { TTL_NONE } else { ttl };
+        let ttl_max = if self.inotify.replay.is_reserved(parent, name) { TTL_NONE } else { TTL };
         let own_ticket = (ttl == TTL_NONE).then(|| self.tickets.lookup(caller, parent, name));
         match own_ticket.flatten().map_or_else(|| tree.lookup(parent, name), Ok) {
             Ok(ino) if !self.core.cluster.is_followed(ino) => {
@@ -65,11 +66,14 @@ impl Mount {
                 let Some(attributes) = attributes else { return reply.error(Errno::ESTALE) };
                 self.core.handles.note_getattr(ino, caller.pid);
                 self.core.cache.retries.reset(caller.pid, name);
-                self.core.reply_entry(reply, &attributes, reply_ttl);
+
+                let is_snapshots = attributes.role == Role::Snapshots;
+                let ttl = if is_snapshots { self.core.snapshot_entry_ttl(parent) } else { ttl };
+                self.core.reply_entry(reply, &attributes, ttl.min(ttl_max));
             }
             Err(Refusal::NotFound) => {
                 drop(tree);
-                self.reply_absent((parent, name), ttl == TTL_NONE, reply_ttl, reply);
+                self.reply_absent((parent, name), ttl, ttl_max, reply);
             }
             // The directory is deleted. ESTALE makes the kernel resolve the path again and find any
             // replacement. If the deletion was already invalidated, the caller did not come by
@@ -88,13 +92,13 @@ impl Mount {
     fn reply_absent(
         &self,
         (parent, name): (Ino, &[u8]),
-        is_uncached: bool,
-        ttl: std::time::Duration,
+        ttl: Duration,
+        ttl_max: Duration,
         reply: ReplyEntry,
     ) {
-        match is_uncached.then(|| self.snapshots.snapshot_named(parent, name)).flatten() {
-            Some(attr) => reply.entry(&TTL_NONE, &attr, GENERATION),
-            None => self.core.reply_negative_entry(reply, ttl),
+        match (ttl == TTL_NONE).then(|| self.snapshots.snapshot_named(parent, name)).flatten() {
+            Some((attr, ttl)) => reply.entry(&ttl.min(ttl_max), &attr, GENERATION),
+            None => self.core.reply_negative_entry(reply, ttl.min(ttl_max)),
         }
     }
 

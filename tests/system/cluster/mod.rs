@@ -7,6 +7,7 @@ mod listings;
 mod membership;
 mod memory;
 mod observers;
+mod read_costs;
 mod replicas;
 mod resumed_sessions;
 mod rollback;

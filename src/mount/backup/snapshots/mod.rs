@@ -3,8 +3,8 @@
 //! The tree stores only manifests. The mount presents each one as a directory that contains the
 //! snapshot's files.
 //!
-//! Nothing here needs invalidation. Entries and attributes down to `files/` are not cached by the
-//! kernel. Everything below is immutable, and becomes unreachable when the snapshot is deleted.
+//! A change of a manifest invalidates the names that lead to it: that of its directory, and
+//! `latest`. What the kernel caches below them is immutable, and becomes unreachable with them.
 
 mod inode_numbers;
 mod inodes;

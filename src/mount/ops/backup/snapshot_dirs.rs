@@ -7,13 +7,14 @@ use crate::backup_api::dumps;
 use crate::backup_api::readers::named_readers;
 use crate::backup_api::snapshots::{Snapshot, SnapshotSummary, in_order, manifest_name};
 use crate::mount::backup::snapshots::{LATEST, Part, Snapshots, number, part};
-use crate::mount::kernel::attr::{self, GENERATION, TTL_NONE};
+use crate::mount::kernel::attr::{self, GENERATION, TTL_BRIEF, TTL_NONE};
 use crate::mount::kernel::listings::ListRequest;
 use crate::mount::ops::dir_reply::{DOT_DOT, DirReply, FIRST_ENTRY, tree_cookie};
 use crate::tree::{Attributes, Ino, Kind, Role};
 use fuser::{Errno, FileAttr, ReplyEntry};
 use rustix::process::{getegid, geteuid};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The name of the manifest in a snapshot's directory. It is the only entry there that is a real
 /// inode.
@@ -33,6 +34,11 @@ pub(crate) struct SnapshotInfo {
     /// of a `backup` directory may not read all of its former contents.
     pub stream: Option<Attributes>,
     has_readers: bool,
+}
+
+/// Returns how long the kernel may cache a part. The size, owner and mode of a stream can change.
+pub(super) fn ttl_of_part(part: Part) -> Duration {
+    if part == Part::Stream { TTL_NONE } else { TTL_BRIEF }
 }
 
 impl Snapshots {
@@ -76,20 +82,29 @@ impl Snapshots {
         has_form && self.shows_snapshots(parent)
     }
 
-    /// Returns the attributes of the snapshot directory or `latest` link with this name.
-    pub(crate) fn snapshot_named(&self, directory: Ino, name: &[u8]) -> Option<FileAttr> {
+    /// Returns the attributes of the snapshot directory or `latest` link with this name, and how
+    /// long the kernel may cache the name. Call it under the reply lock.
+    pub(crate) fn snapshot_named(
+        &self,
+        directory: Ino,
+        name: &[u8],
+    ) -> Option<(FileAttr, Duration)> {
         if !self.is_snapshot_name(directory, name) {
             return None;
         }
+
+        let ttl = self.core.snapshot_entry_ttl(directory);
         if name == LATEST {
             let (manifest, latest) = self.latest_snapshot(directory)?;
-            return Some(self.part_attr(manifest, &latest, Part::Latest));
+            // Whether a dump is the only one depends on strategies, which invalidate nothing here.
+            let ttl = if latest.description.dump.is_some() { TTL_NONE } else { ttl };
+            return Some((self.part_attr(manifest, &latest, Part::Latest), ttl));
         }
         let manifest = manifest_name(std::str::from_utf8(name).ok()?)?;
         let manifest = self.core.cluster.tree().lookup(directory, manifest.as_bytes()).ok()?;
         let info = self.snapshot(manifest)?;
         let is_match = info.description.name.as_bytes() == name;
-        is_match.then(|| self.part_attr(manifest, &info, Part::Directory))
+        is_match.then(|| (self.part_attr(manifest, &info, Part::Directory), ttl))
     }
 
     /// Returns the newest complete snapshot and the inode of its manifest, or `None` if that is one
@@ -167,7 +182,7 @@ impl Snapshots {
         }
         match info.parts().find(|(known, _)| known.as_bytes() == name) {
             Some((_, part)) => {
-                reply.entry(&TTL_NONE, &self.part_attr(manifest, &info, part), GENERATION);
+                reply.entry(&ttl_of_part(part), &self.part_attr(manifest, &info, part), GENERATION);
             }
             None => reply.error(Errno::ENOENT),
         }

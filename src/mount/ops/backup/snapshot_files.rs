@@ -3,14 +3,13 @@
 //! A directory that is not in memory may have to be loaded from a slow disk or another replica.
 //! That happens on a thread pool, and a caller that is killed meanwhile is answered at once.
 
-use super::snapshot_dirs::SnapshotInfo;
+use super::snapshot_dirs::{SnapshotInfo, ttl_of_part};
 use crate::backup_api::snapshots::{Listing, SnapshotEntry, SnapshotStore};
 use crate::backup_api::streams::StreamSource;
-use crate::cluster::READ_LEASE;
 use crate::mount::Caller;
 use crate::mount::backup::snapshots::{self, Directory, Part, Snapshots, number, part};
 use crate::mount::handles::{Handle, HandleKind, SnapshotFile};
-use crate::mount::kernel::attr::{self, BLOCK_BYTES, GENERATION, TTL, TTL_NONE};
+use crate::mount::kernel::attr::{self, BLOCK_BYTES, GENERATION, TTL, TTL_BRIEF, TTL_NONE};
 use crate::mount::kernel::errno;
 use crate::mount::ops::dir_reply::{DOT_DOT, DirReply, FIRST_ENTRY};
 use crate::tree::{Ino, Kind, Time};
@@ -23,7 +22,7 @@ use std::time::{Duration, UNIX_EPOCH};
 /// Returns how long the kernel may cache an entry. A crash loses the table of inodes. The kernel
 /// looks a file up again when its OPEN fails, but it sends no request to open a directory.
 fn ttl_of(entry: &SnapshotEntry) -> Duration {
-    if entry.kind == Kind::Directory { Duration::from_nanos(READ_LEASE) } else { TTL }
+    if entry.kind == Kind::Directory { TTL_BRIEF } else { TTL }
 }
 
 impl Snapshots {
@@ -131,9 +130,9 @@ impl Snapshots {
     }
 
     pub(crate) fn getattr(self: &Arc<Self>, caller: Caller, ino: Ino, reply: ReplyAttr) {
-        if part(ino).is_some() {
+        if let Some((_, part)) = part(ino) {
             return match self.snapshot_attr(ino) {
-                Some(attr) => reply.attr(&TTL_NONE, &attr),
+                Some(attr) => reply.attr(&ttl_of_part(part), &attr),
                 None => reply.error(Errno::ESTALE),
             };
         }
