@@ -83,6 +83,6 @@ impl Drop for Share {
 }
 
 /// Returns the most files that this process may open.
-fn limit() -> usize {
+pub(crate) fn limit() -> usize {
     getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX)
 }

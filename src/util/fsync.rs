@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// The most syncs that [`at_once`] runs together.
 const CONCURRENT_MAX: usize = 32;
@@ -25,6 +26,18 @@ pub(crate) fn at_once<T: Sync>(
         }
         single => single.iter().try_for_each(sync),
     })
+}
+
+/// Syncs many open files, of which each thread takes several. Returns the result for each.
+pub(crate) fn each(files: &[&File]) -> Vec<io::Result<()>> {
+    let jobs = Vec::from_iter(files.iter().map(|file| (file, OnceLock::new())));
+    let parts = Vec::from_iter(jobs.chunks(jobs.len().div_ceil(CONCURRENT_MAX).max(1)));
+
+    let _ = at_once(&parts, &|part| {
+        part.iter().for_each(|(file, result)| drop(result.set(file.sync_all())));
+        Ok(())
+    });
+    jobs.into_iter().map(|(_, result)| result.into_inner().expect("no part fails")).collect()
 }
 
 /// Syncs a directory, so that the creations, renames and removals in it survive a crash.

@@ -6,10 +6,8 @@
 
 use super::destination::{self, LOST_AND_FOUND, open_directory};
 use super::overwrite::Action;
-use super::restorer::{
-    Digests, LinkSource, Placement, Restore, Restored, Restorer, component, first_entry,
-};
-use super::sparse_writer::digest_on_disk;
+use super::restorer::{LinkSource, Placement, Restore, Restored, Restorer, component, first_entry};
+use super::sparse_writer::{Digests, digest_on_disk};
 use super::staged::{ITSELF, Staged};
 use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::manifest::Missed;
@@ -140,10 +138,9 @@ impl Placement for Fresh {
         Ok(Some(entry))
     }
 
-    fn leave(&mut self, path: &Path, _: bool, set: &mut dyn FnMut(&File)) -> io::Result<()> {
+    fn leave(&mut self, path: &Path) -> io::Result<Rc<File>> {
         let relative = Path::new(".").join(self.relative(path));
-        set(&openat(&self.root, relative, ITSELF | OFlags::DIRECTORY, Mode::empty())?.into());
-        Ok(())
+        Ok(Rc::new(openat(&self.root, relative, ITSELF | OFlags::DIRECTORY, Mode::empty())?.into()))
     }
 
     fn stage(&mut self, path: &Path, kind: &EntryKind) -> io::Result<Staged> {

@@ -6,14 +6,14 @@
 
 use super::destination::{check_outside_daemons, of_daemon, remove_acls};
 use super::overwrite::{self, Action, Overwrite};
-use super::restorer::{Digests, LinkSource, Placement, Restore, Restored, Restorer, first_entry};
-use super::sparse_writer::digest_on_disk;
+use super::restorer::{LinkSource, Placement, Restore, Restored, Restorer, first_entry};
+use super::sparse_writer::{Digests, digest_on_disk};
 use super::staged::{ITSELF, Staged, proc_path};
 use crate::backup::io::mount_points::{cached_status, is_unsaved_mount};
 use crate::backup::model::entry::{Entry, EntryKind};
 use crate::backup::model::manifest::Missed;
 use crate::error::Error;
-use crate::util::daemon_directory;
+use crate::util::{daemon_directory, fsync};
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -198,14 +198,17 @@ impl Placement for AmongFiles<'_> {
         Ok(updates.then_some(entry))
     }
 
-    fn leave(&mut self, _: &Path, changes: bool, set: &mut dyn FnMut(&File)) -> io::Result<()> {
-        let directory = self.directories.pop().expect("a directory was entered");
-        if changes {
-            remove_acls(&directory)?;
-            set(&directory);
-        }
+    fn leave(&mut self, _: &Path) -> io::Result<Rc<File>> {
+        Ok(self.directories.pop().expect("a directory was entered"))
+    }
 
-        if self.is_dry_run { Ok(()) } else { directory.sync_all() }
+    fn clear(&self, directory: &File) -> io::Result<()> {
+        remove_acls(directory)
+    }
+
+    /// `syncfs` would also wait for the data of other programs, and does not reach a FUSE daemon.
+    fn sync(&self, files: &[&File]) -> Vec<io::Result<()>> {
+        fsync::each(files)
     }
 
     fn stage(&mut self, _: &Path, kind: &EntryKind) -> io::Result<Staged> {
@@ -222,9 +225,6 @@ impl Placement for AmongFiles<'_> {
         action: Action,
         digests: Option<Digests>,
     ) -> io::Result<()> {
-        if staged.file.metadata()?.is_file() {
-            staged.file.sync_all()?;
-        }
         if let Some(digests) = digests {
             digests.check(staged.file.try_clone().and_then(digest_on_disk))?;
         }

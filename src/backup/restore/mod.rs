@@ -16,6 +16,7 @@
 //! `diff` and `find` compare trees in the daemon, and send only the differences.
 
 mod absence;
+mod batch;
 mod compare;
 mod coverage;
 pub(crate) mod delivered_names;

@@ -3,12 +3,13 @@
 //! The [`Restorer`] follows the frames, and handles file data, metadata, hard links and failures.
 //! A [`Placement`] gives the entries their names, and keeps other users from redirecting that.
 
+use super::batch::{Batch, Ended, WholeFile};
 use super::fences::Fences;
 use super::frames::{Frame, receive};
 use super::metadata::{apply_metadata, is_fatal};
 use super::overwrite::Action;
 use super::owners::Owners;
-use super::sparse_writer::SparseWriter;
+use super::sparse_writer::{Digests, SparseWriter};
 use super::staged::{Staged, proc_path};
 use crate::backup::file_id::FileId;
 use crate::backup::model::entry::{Entry, EntryKind, is_name};
@@ -22,6 +23,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 /// Options for [`restore`](super::restore()).
 pub struct RestoreOptions<'a> {
@@ -62,7 +64,7 @@ pub(crate) struct Restore<'a> {
 }
 
 /// A way to put entries into the destination. Each `path` is in the directory that was entered
-/// last and has not been left.
+/// last and has not been left, unless its entry has been staged.
 pub(super) trait Placement {
     /// Decides on the saved `entry`, given what is at `path`.
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
@@ -92,17 +94,21 @@ pub(super) trait Placement {
     /// Enters a directory, after creating it if `action` says so. Returns the metadata that it gets
     /// when it is left.
     fn enter(&mut self, path: &Path, entry: Entry, action: Action) -> io::Result<Option<Entry>>;
-    /// Leaves a directory. If it `changes`, calls `set_metadata` with it.
-    fn leave(
-        &mut self,
-        path: &Path,
-        changes: bool,
-        set_metadata: &mut dyn FnMut(&File),
-    ) -> io::Result<()>;
+    /// Leaves a directory, and returns it.
+    fn leave(&mut self, path: &Path) -> io::Result<Rc<File>>;
+    /// Prepares a directory that was left for its saved metadata.
+    fn clear(&self, _directory: &File) -> io::Result<()> {
+        Ok(())
+    }
+    /// Makes files or directories durable, unless [`Placement::finish`] does. Returns the result
+    /// for each.
+    fn sync(&self, files: &[&File]) -> Vec<io::Result<()>> {
+        files.iter().map(|_| Ok(())).collect()
+    }
 
     /// Creates an entry that is not a directory.
     fn stage(&mut self, path: &Path, kind: &EntryKind) -> io::Result<Staged>;
-    /// Makes a complete entry final. `digest` is that of a file that must be verified.
+    /// Makes a complete, synced entry final. `digest` is that of a file that must be verified.
     fn install(
         &mut self,
         path: &Path,
@@ -123,30 +129,6 @@ pub(super) trait Placement {
 
     /// Makes the restore durable, and returns the entries that then prove wrong.
     fn finish(&mut self) -> io::Result<Vec<Missed>>;
-}
-
-/// The SHA-256 of a file as it was received, and as its backup recorded it.
-#[derive(Clone, Copy)]
-pub(super) struct Digests {
-    pub received: FileId,
-    pub recorded: Option<FileId>,
-}
-
-impl Digests {
-    /// Fails unless the file that was read back with the digest `on_disk` is right.
-    pub fn check(self, on_disk: io::Result<FileId>) -> io::Result<()> {
-        let why = match on_disk {
-            Err(error) => format!("it cannot be read back: {error}"),
-            Ok(actual) if actual != self.received => {
-                "the data read back from disk differs from what was written".into()
-            }
-            Ok(actual) if self.recorded.is_some_and(|recorded| recorded != actual) => {
-                "its digest differs from the one recorded at backup".into()
-            }
-            Ok(_) => return Ok(()),
-        };
-        Err(io::Error::other(why))
-    }
 }
 
 /// An intact entry to which further names are linked.
@@ -181,6 +163,7 @@ pub(super) struct Restorer<'a, P> {
     settings: Restore<'a>,
     placement: P,
     open: Vec<OpenEntry>,
+    batch: Batch,
     /// By original device and inode. `None` until a name of the file is intact.
     hard_links: BTreeMap<(u64, u64), Option<LinkSource>>,
     outcome: Outcome,
@@ -221,7 +204,14 @@ impl<'a, P: Placement> Restorer<'a, P> {
             fences: Fences::default(),
             restored: Restored::default(),
         };
-        Restorer { settings, placement, open: Vec::new(), hard_links: BTreeMap::new(), outcome }
+        Restorer {
+            settings,
+            placement,
+            open: Vec::new(),
+            batch: Batch::default(),
+            hard_links: BTreeMap::new(),
+            outcome,
+        }
     }
 
     /// Restores `first` from the frames that follow it, inside the nested directories `parents`.
@@ -232,16 +222,10 @@ impl<'a, P: Placement> Restorer<'a, P> {
         first: Entry,
         from: &mut dyn Read,
     ) -> Result<Restored, Error> {
-        let depth = parents.len();
-        for entry in parents.into_iter().chain([first]) {
-            self.apply(Frame::Entry(entry))?;
-        }
-        while self.open.len() > depth {
-            self.apply_next(from)?;
-        }
-        for _ in 0..depth {
-            self.apply(Frame::End)?;
-        }
+        // After a failure too, the files that are complete get their names.
+        let applied = self.apply_all(parents, first, from);
+        let finished = self.finish_batch();
+        applied.and(finished.map_err(Error::file("restore", &self.outcome.path)))?;
         assert!(self.open.is_empty(), "every entry has ended");
 
         let Outcome { path, mut fences, mut restored, .. } = self.outcome;
@@ -251,6 +235,22 @@ impl<'a, P: Placement> Restorer<'a, P> {
             restored.missing.extend(wrong);
         }
         Ok(restored)
+    }
+
+    fn apply_all(
+        &mut self,
+        parents: Vec<Entry>,
+        first: Entry,
+        from: &mut dyn Read,
+    ) -> Result<(), Error> {
+        let depth = parents.len();
+        for entry in parents.into_iter().chain([first]) {
+            self.apply(Frame::Entry(entry))?;
+        }
+        while self.open.len() > depth {
+            self.apply_next(from)?;
+        }
+        (0..depth).try_for_each(|_| self.apply(Frame::End))
     }
 
     /// Applies the next frame, and for a directory also those up to the first that is no directory.
@@ -288,12 +288,8 @@ impl<'a, P: Placement> Restorer<'a, P> {
             Frame::End => self.end(),
         };
 
-        match result {
-            Err(error) if is_fatal(&error) => {
-                return Err(Error::file("restore", &self.outcome.path)(error));
-            }
-            Err(error) => self.outcome.record_missing(error.to_string()),
-            Ok(()) => {}
+        if let Err(error) = self.outcome.tolerate(result) {
+            return Err(Error::file("restore", &self.outcome.path)(error));
         }
         if is_end && !self.open.is_empty() {
             self.outcome.path.pop();
@@ -330,6 +326,10 @@ impl<'a, P: Placement> Restorer<'a, P> {
         // The check before the restore has not seen the parents, nor a snapshot made since.
         if !self.settings.owners.resolve(&mut entry) && !self.settings.is_dry_run {
             self.settings.owners.check().map_err(io::Error::other)?;
+        }
+
+        if self.batch.blocks(&entry) {
+            self.finish_batch()?;
         }
 
         let path = &self.outcome.path;
@@ -461,12 +461,11 @@ impl<'a, P: Placement> Restorer<'a, P> {
     fn end(&mut self) -> io::Result<()> {
         match self.open.pop() {
             Some(OpenEntry::Directory(metadata)) => {
-                let metadata = metadata.filter(|_| !self.settings.is_dry_run);
-                let path = self.outcome.path.clone();
-                let set_metadata = &mut |directory: &File| {
-                    metadata.iter().for_each(|entry| self.outcome.set_metadata(directory, entry));
-                };
-                self.placement.leave(&path, metadata.is_some(), set_metadata)
+                let directory = self.placement.leave(&self.outcome.path)?;
+                match self.settings.is_dry_run {
+                    true => Ok(()),
+                    false => self.add_to_batch(Ended::Directory(directory, metadata)),
+                }
             }
             Some(OpenEntry::File(file)) => self.end_file(*file),
             Some(OpenEntry::Planned | OpenEntry::Skipped) | None => Ok(()),
@@ -482,9 +481,8 @@ impl<'a, P: Placement> Restorer<'a, P> {
         if writer.lost == 0 {
             let recorded = self.settings.options.digest;
             let digests = received.map(|received| Digests { received, recorded });
-            self.install(staged, &entry, action, digests)?;
-            self.count(action, length);
-            return Ok(());
+            let file = WholeFile { entry, action, staged, digests, length };
+            return self.add_to_batch(Ended::File(Box::new(file)));
         }
 
         let SparseWriter { lost, loss_reason: why, .. } = writer;
@@ -497,6 +495,50 @@ impl<'a, P: Placement> Restorer<'a, P> {
             "{lost} of its {length} bytes are lost ({why}); the others are in {}",
             damaged.display()
         )))
+    }
+
+    fn add_to_batch(&mut self, ended: Ended) -> io::Result<()> {
+        let may_wait = self.batch.add(self.outcome.path.clone(), ended);
+        if may_wait { Ok(()) } else { self.finish_batch() }
+    }
+
+    /// Syncs and installs the files of the batch, and then completes and syncs its directories.
+    /// Fails only on an error that ends the restore, and leaves the path at its entry.
+    fn finish_batch(&mut self) -> io::Result<()> {
+        let current = self.outcome.path.clone();
+        let mut files = Vec::new();
+        let mut directories = Vec::new();
+        for (path, ended) in self.batch.take() {
+            match ended {
+                Ended::File(file) => files.push((path, file)),
+                Ended::Directory(directory, entry) => directories.push((path, directory, entry)),
+            }
+        }
+
+        let synced = self.placement.sync(&Vec::from_iter(files.iter().map(|it| &it.1.staged.file)));
+        for ((path, file), synced) in files.into_iter().zip(synced) {
+            self.outcome.path = path;
+            let WholeFile { entry, action, staged, digests, length } = *file;
+            let installed = synced.and_then(|()| self.install(staged, &entry, action, digests));
+            let counted = installed.map(|()| self.count(action, length));
+            self.outcome.tolerate(counted)?;
+        }
+
+        for (path, directory, entry) in &directories {
+            let Some(entry) = entry else { continue };
+            self.outcome.path.clone_from(path);
+            let cleared = self.placement.clear(directory);
+            let changed = cleared.map(|()| self.outcome.set_metadata(directory, entry));
+            self.outcome.tolerate(changed)?;
+        }
+
+        let synced = self.placement.sync(&Vec::from_iter(directories.iter().map(|it| &*it.1)));
+        for ((path, ..), synced) in directories.into_iter().zip(synced) {
+            self.outcome.path = path;
+            self.outcome.tolerate(synced)?;
+        }
+        self.outcome.path = current;
+        Ok(())
     }
 
     fn install(
@@ -537,6 +579,16 @@ impl Outcome {
         let path = proc_path(file);
         self.fences.add(&path, entry, || self.path.clone());
         apply_metadata(&path, entry, self.is_root).unwrap_or_else(|why| self.record_missing(why));
+    }
+
+    /// Records an error that concerns only the current entry, and returns any other.
+    fn tolerate(&mut self, result: io::Result<()>) -> io::Result<()> {
+        match result {
+            Err(error) if is_fatal(&error) => return Err(error),
+            Err(error) => self.record_missing(error.to_string()),
+            Ok(()) => {}
+        }
+        Ok(())
     }
 
     fn record_missing(&mut self, why: String) {

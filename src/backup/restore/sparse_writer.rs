@@ -104,6 +104,30 @@ impl SparseWriter {
     }
 }
 
+/// The SHA-256 of a file as it was received, and as its backup recorded it.
+#[derive(Clone, Copy)]
+pub(super) struct Digests {
+    pub received: FileId,
+    pub recorded: Option<FileId>,
+}
+
+impl Digests {
+    /// Fails unless the file that was read back with the digest `on_disk` is right.
+    pub fn check(self, on_disk: io::Result<FileId>) -> io::Result<()> {
+        let why = match on_disk {
+            Err(error) => format!("it cannot be read back: {error}"),
+            Ok(actual) if actual != self.received => {
+                "the data read back from disk differs from what was written".into()
+            }
+            Ok(actual) if self.recorded.is_some_and(|recorded| recorded != actual) => {
+                "its digest differs from the one recorded at backup".into()
+            }
+            Ok(_) => return Ok(()),
+        };
+        Err(io::Error::other(why))
+    }
+}
+
 /// Returns the SHA-256 of a file as read from disk. The file must have been synced.
 pub fn digest_on_disk(mut file: File) -> io::Result<FileId> {
     // Drop the cached pages, or the read would not reach the disk.

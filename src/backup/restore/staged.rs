@@ -83,6 +83,10 @@ impl Staged {
         Staged { file, directory, name: None }
     }
 
+    pub fn has_name(&self) -> bool {
+        self.name.is_some()
+    }
+
     /// Lets the entry keep the name that it was created with.
     pub fn keep(mut self) {
         self.name = None;

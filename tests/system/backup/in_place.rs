@@ -2,7 +2,7 @@
 
 use super::fixture::{BackupFixture, CREATE_SPECIAL_FILES, LIST};
 use crate::support::guest::{ObserverProcess, token};
-use crate::support::is_root;
+use crate::support::{has_programs, is_root};
 
 const RESTORE: &str = "$k backup restore --at $a";
 
@@ -99,6 +99,78 @@ fn a_restore_in_place_follows_no_link_and_leaves_no_partial_file() {
     runs.sh(&format!("find {data}/backup/repository -path '*/data/*' -size +400k -delete"));
     runs.fails(&restore, "data is lost");
     assert_eq!(state(), "large\nold");
+}
+
+/// Starts a replica with one snapshot of `$s/many`: 300 files in 30 directories that say `new`.
+fn many_files() -> Option<BackupFixture> {
+    let runs =
+        BackupFixture::single_replica().filter(|_| is_root() && has_programs(&["strace"]))?;
+    runs.sh(
+        "mkdir -p $s/many/{1..30} $s.to; for f in $s/many/{1..30}/{0..9}; do echo new > $f; done
+        echo full path=$s/many > $a$n/strategy; echo full > $a$n/run",
+    );
+    Some(runs)
+}
+
+/// Runs `script` in a tmpfs of `size` where those files say `old`. `$restore` restores them.
+fn among_old_files(runs: &BackupFixture, size: &str, script: &str) -> String {
+    runs.sh(&format!(
+        "export s restore=\"{RESTORE} web:$s/many $s.to --in-place\"
+        unshare --mount bash -e <<'END'
+        mount -t tmpfs -o size={size},huge=never none $s.to; cd $s.to
+        mkdir {{1..30}}; for f in {{1..30}}/{{0..9}}; do echo old > $f; done
+        left() {{ find -name '.keepfs-restore-*' -printf 'left\\n'; }}
+        state() {{ (cat */*; left) | sort | uniq -c | xargs; }}
+        {script}\nEND"
+    ))
+}
+
+/// B40
+#[test]
+fn small_files_are_synced_in_batches_before_their_renames() {
+    let Some(runs) = many_files() else { return };
+    let script = "ulimit -n 1024; strace -fyzqq -e trace=fsync,/^rename -o $s.trace $restore >&2
+        diff <(cd $s/many; find -printf '%p %T@\\n' | sort) <(find -printf '%p %T@\\n' | sort)
+        test \"$(state)\" = '300 new'; cat $s.trace";
+    let trace = among_old_files(&runs, "1g", script);
+
+    let (mut synced, mut renamed, mut batches) = (0, 0, 0);
+    for line in trace.lines() {
+        if line.contains("fsync(") && line.contains("deleted") {
+            batches += usize::from(synced == renamed);
+            synced += 1;
+        }
+        renamed += usize::from(line.contains(" renameat"));
+        assert!(renamed <= synced, "{trace}");
+    }
+    assert_eq!((renamed, batches), (300, 2), "{trace}");
+}
+
+/// B40
+#[test]
+fn an_interrupted_batch_leaves_each_file_old_or_new() {
+    let Some(runs) = many_files() else { return };
+    for (fault, expected) in [
+        ("fsync:error=EIO", "300 old"),
+        ("fsync:signal=KILL", "300 old"),
+        ("/^rename:signal=KILL:when=5", "1 left 4 new 296 old"),
+    ] {
+        let script = format!("strace -fo /dev/null -e inject={fault} $restore >&2 && exit; state");
+        assert_eq!(among_old_files(&runs, "1g", &script), expected, "{fault}");
+    }
+
+    // A keepfs mount has no files without a name.
+    let strace = "strace -fo /dev/null -e inject=fsync:signal=KILL";
+    runs.sh(&format!("! {strace} {RESTORE} web:$s/many $a/to --in-place"));
+    assert_eq!(runs.sh("find $a/to -type f | wc -l"), "1");
+}
+
+#[test]
+fn a_batch_needs_neither_room_nor_many_descriptors() {
+    let Some(runs) = many_files() else { return };
+    let one_more_file = "$((301 * $(getconf PAGESIZE)))";
+    assert_eq!(among_old_files(&runs, one_more_file, "$restore >&2; state"), "300 new");
+    assert_eq!(among_old_files(&runs, "1g", "ulimit -n 32; $restore >&2; state"), "300 new");
 }
 
 /// B43
