@@ -444,6 +444,7 @@ impl Driver {
         let skip = self.replica.due_skip().cloned();
         shared.queues.send_queues.feed(self.replica.viewers.take_feeds());
         shared.queues.send_queues.publish(batch.last, framed.filter(|_| skip.is_none()));
+        self.snapshot_trigger.add_changes(&batch.applied);
         self.publish(batch);
         if let Some(mark) = skip {
             self.skip_to(&mark);

@@ -3,7 +3,8 @@
 //!
 //! A snapshot is due when the log has grown by 64 MiB or by the last snapshot's size, whichever is
 //! more. It is also due after one entry per 256 bytes of that size, within 200,000 to 1,000,000
-//! entries. That bounds the replay at a restart.
+//! entries. That bounds the replay at a restart. An entry that makes many changes, as in a bulk
+//! load, counts as several.
 //!
 //! Raft's `MsgSnapshot` carries only metadata. The leader first streams the file over a separate
 //! connection (`peers/rpc/bulk.rs`), and the receiver steps the message once the file is verified.
@@ -21,7 +22,7 @@ use crate::peers::Peers;
 use crate::peers::rpc::bulk::BulkHandler;
 use crate::peers::rpc::call::Call;
 use crate::peers::rpc::observer;
-use crate::replica::{Input, PeerMessage};
+use crate::replica::{Applied, Input, PeerMessage};
 use crate::tree::{ReplicaId, Tree};
 use crate::util::mailbox::Taken;
 use log::{info, warn};
@@ -40,6 +41,10 @@ const LOG_ENTRIES_MIN: u64 = 200_000;
 const LOG_ENTRIES_MAX: u64 = 1_000_000;
 /// Within those bounds, an entry pays for this many bytes of a snapshot, whatever the tree's size.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
+/// An ordinary entry makes at most this many changes.
+const ORDINARY_CHANGES_MAX: usize = 8;
+/// This many further changes take about as long to replay as an entry.
+const CHANGES_PER_ENTRY: usize = 2;
 /// The log growth that triggers a snapshot before a restart. Less is quick to replay.
 const RESTART_ENTRIES: u64 = 20_000;
 const RESTART_BYTES: u64 = 8 << 20;
@@ -70,6 +75,13 @@ impl SnapshotTrigger {
             busy: false,
             not_before: Instant::now(),
         }
+    }
+
+    /// Counts the changes of large entries, which [`SnapshotTrigger::is_due`] counts only once.
+    pub fn add_changes(&mut self, applied: &[Applied]) {
+        let further =
+            applied.iter().map(|it| it.changes.len().saturating_sub(ORDINARY_CHANGES_MAX));
+        self.entries += (further.sum::<usize>() / CHANGES_PER_ENTRY) as u64;
     }
 
     /// Counts applied entries. Returns `true` if the caller must start a snapshot now.
@@ -304,6 +316,7 @@ impl Read for Download<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tree::{Change, SessionId};
 
     fn trigger(last_bytes: u64) -> SnapshotTrigger {
         SnapshotTrigger {
@@ -328,6 +341,24 @@ mod tests {
             let mut trigger = trigger(last_bytes);
             assert!(!trigger.is_due(entries, 0));
             assert!(trigger.is_due(1, 0));
+        }
+    }
+
+    #[test]
+    fn only_an_entry_with_many_changes_counts_as_several() {
+        for (entries, changes, is_due) in
+            [(100_000, 8, false), (100, 1000, false), (100, 5000, true)]
+        {
+            let entry = |zxid| Applied {
+                zxid,
+                stamp: Default::default(),
+                origin: SessionId::NONE,
+                changes: vec![Change::Members; changes],
+            };
+
+            let mut trigger = trigger(0);
+            trigger.add_changes(&Vec::from_iter((0..entries).map(entry)));
+            assert_eq!(trigger.is_due(entries, 0), is_due, "{entries} of {changes} changes");
         }
     }
 
