@@ -9,6 +9,7 @@ use super::recovery::offline::NoPeers;
 use super::repository::Repositories;
 use crate::error::Error;
 use jiff::Timestamp;
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,11 @@ pub(super) struct FixedCatalog {
     pub is_held: bool,
 }
 
+thread_local! {
+    /// The number of manifests that this test has read from a [`FixedCatalog`].
+    pub(super) static MANIFESTS_READ: Cell<usize> = const { Cell::new(0) };
+}
+
 fn name_of(manifest: &[u8]) -> String {
     Manifest::from_json(manifest).unwrap().name()
 }
@@ -55,6 +61,7 @@ impl Catalog for FixedCatalog {
     }
 
     fn manifest(&self, _: &str, snapshot: &str) -> Result<Vec<u8>, Error> {
+        MANIFESTS_READ.set(MANIFESTS_READ.get() + 1);
         Ok(self.manifests.iter().find(|it| name_of(it) == snapshot).unwrap().clone())
     }
 
@@ -111,6 +118,10 @@ impl Catalog for FixedCatalog {
     }
 
     fn originals(&self, _: &str, _: &dyn Fn(&str, u64) -> bool) -> Result<CatalogRecords, Error> {
+        unsupported()
+    }
+
+    fn originals_of(&self, _: &str, _: &[String]) -> Result<CatalogRecords, Error> {
         unsupported()
     }
 

@@ -1,6 +1,6 @@
 //! Reads what the snapshots of a node say about its `backup` directory.
 
-use super::{Catalog, newest_first};
+use super::{Catalog, newest_first, read_manifest};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::whole_directory::OpenFailure;
 use crate::error::Error;
@@ -44,7 +44,7 @@ pub(crate) fn in_use(catalog: &dyn Catalog, node: &str) -> Result<Vec<String>, E
 /// forgotten.
 pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFailure> {
     let is_forgotten = |failure: &OpenFailure| {
-        read(catalog, &at.host, &failure.snapshot).is_some_and(|it| it.is_forgotten())
+        read_manifest(catalog, &at.host, &failure.snapshot).is_some_and(|it| it.is_forgotten())
     };
 
     let all = at.whole_directory.iter().flat_map(|it| &it.failures);
@@ -58,12 +58,9 @@ pub(crate) fn unreviewed_parts(
     node: &str,
 ) -> Result<impl Iterator<Item = Manifest>, Error> {
     let names = catalog.shared_snapshots(node)?;
-    let oldest_first = (0..names.len()).filter_map(move |at| read(catalog, node, &names[at]));
+    let oldest_first =
+        (0..names.len()).filter_map(move |at| read_manifest(catalog, node, &names[at]));
 
     let earlier = oldest_first.take_while(|it| it.whole_directory.is_none());
     Ok(earlier.filter(Manifest::awaits_review))
-}
-
-fn read(catalog: &dyn Catalog, node: &str, name: &str) -> Option<Manifest> {
-    Manifest::from_json(&catalog.manifest(node, name).ok()?).ok()
 }

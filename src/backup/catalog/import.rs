@@ -12,6 +12,7 @@ use crate::cluster::Failure;
 use crate::error::Error;
 use crate::tree::{Command, Create, Ino, NewNode, Refusal, TREE_NODE};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The authenticated contents of a repository's sidecars.
 pub struct RecoveredCatalog {
@@ -23,11 +24,12 @@ pub struct RecoveredCatalog {
 }
 
 impl TreeCatalog {
-    /// Reads the records to export. Omits the manifests for which `is_known(name, mzxid)` returns
-    /// true.
+    /// Reads the records to export, of all snapshots or `only` some. Omits the manifests for which
+    /// `is_known(name, mzxid)` returns true.
     pub(super) fn read_originals(
         &self,
         host: &str,
+        only: Option<&[String]>,
         is_known: &dyn Fn(&str, u64) -> bool,
     ) -> Result<CatalogRecords, Error> {
         let tree = self.cluster.tree();
@@ -36,7 +38,8 @@ impl TreeCatalog {
         let sealed = sealed.map(<[u8]>::to_vec).collect();
         let mut originals = CatalogRecords { sealed, ..CatalogRecords::default() };
         let Ok(snapshots) = tree.lookup(ino, SNAPSHOTS.as_bytes()) else { return Ok(originals) };
-        for name in self.names.of(&tree, snapshots).iter() {
+        let names = only.map_or_else(|| self.names.of(&tree, snapshots), Arc::from);
+        for name in names.iter() {
             let manifest_ino = tree.lookup(snapshots, name.as_bytes()).ok();
             let Some(attributes) = manifest_ino.and_then(|ino| tree.attributes(ino)) else {
                 continue;

@@ -1,7 +1,7 @@
 //! Selects the snapshot that a host's `backup` file returns when read: the latest complete stream.
 
 use super::errors::failed;
-use super::{Catalog, STREAM, TreeCatalog, find_manifest, node_directory};
+use super::{Catalog, STREAM, TreeCatalog, find_manifest, newest_first, node_directory};
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::writer::shown_stream;
 use crate::cluster::Failure;
@@ -10,10 +10,11 @@ use crate::tree::{Command, Name, Refusal};
 
 impl TreeCatalog {
     /// Returns the manifests of the host's streams, newest first. Skips unreadable ones.
-    pub(super) fn streams(&self, host: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
-        let names = self.snapshots(host)?;
-        let read = move |name: String| Manifest::from_json(&self.manifest(host, &name).ok()?).ok();
-        Ok(names.into_iter().rev().filter_map(read).filter(Manifest::is_stream))
+    pub(super) fn streams<'a>(
+        &'a self,
+        host: &'a str,
+    ) -> Result<impl Iterator<Item = Manifest> + 'a, Error> {
+        Ok(newest_first(self, host)?.map(|(_, manifest)| manifest).filter(Manifest::is_stream))
     }
 
     /// Returns the name and size in bytes of the latest complete stream other than `except`.

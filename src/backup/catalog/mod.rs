@@ -101,6 +101,8 @@ pub trait Catalog: Access + Send + Sync {
         host: &str,
         is_known: &dyn Fn(&str, u64) -> bool,
     ) -> Result<CatalogRecords, Error>;
+    /// Like [`Catalog::originals`], with only the manifests of those `snapshots` that are recorded.
+    fn originals_of(&self, host: &str, snapshots: &[String]) -> Result<CatalogRecords, Error>;
     /// Returns the prune records of the node's repository, in no particular order.
     fn pruned(&self, host: &str) -> Result<Vec<PruneRecord>, Error>;
     /// Commits a prune record.
@@ -136,9 +138,14 @@ pub fn newest_first<'a>(
     let names = catalog.shared_snapshots(host)?;
     Ok((0..names.len()).rev().filter_map(move |position| {
         let name = names[position].clone();
-        let manifest = Manifest::from_json(&catalog.manifest(host, &name).ok()?).ok()?;
+        let manifest = read_manifest(catalog, host, &name)?;
         Some((name, manifest))
     }))
+}
+
+/// Returns a snapshot's manifest, or `None` if it is absent or unreadable.
+pub(crate) fn read_manifest(catalog: &dyn Catalog, host: &str, name: &str) -> Option<Manifest> {
+    Manifest::from_json(&catalog.manifest(host, name).ok()?).ok()
 }
 
 /// A snapshot to be recorded in the catalog.
@@ -422,7 +429,11 @@ impl Catalog for TreeCatalog {
         host: &str,
         is_known: &dyn Fn(&str, u64) -> bool,
     ) -> Result<CatalogRecords, Error> {
-        self.read_originals(host, is_known)
+        self.read_originals(host, None, is_known)
+    }
+
+    fn originals_of(&self, host: &str, snapshots: &[String]) -> Result<CatalogRecords, Error> {
+        self.read_originals(host, Some(snapshots), &|_, _| false)
     }
 
     fn pruned(&self, host: &str) -> Result<Vec<PruneRecord>, Error> {

@@ -249,8 +249,8 @@ impl Pruner {
             return Ok(());
         }
 
-        let is_other = |name: &str, _| !marked.contains_key(name);
-        sidecar::add(store, &self.catalog.originals(node, &is_other)?)
+        let names = Vec::from_iter(marked.keys().cloned());
+        sidecar::add(store, &self.catalog.originals_of(node, &names)?)
     }
 
     /// Returns the readable manifests by snapshot name.

@@ -308,7 +308,7 @@ impl Recorded {
         if has_list && let Err(error) = store.promote(manifest.snapshot) {
             log::warn!("backup of {node}: {error}; will retry in the background");
         }
-        sidecar::add(store, &catalog.originals(node, &|other, _| other != name)?)
+        sidecar::add(store, &catalog.originals_of(node, std::slice::from_ref(name))?)
     }
 }
 

@@ -107,7 +107,7 @@ fn missing_and_needed(repository: &Repository, engine: &dyn Engine) -> Vec<FileK
     forgotten.extend(obsolete_indexes.copied());
     // A missing live index could list any pack, so no pack is dropped until all are present.
     if missing.iter().all(|file| file.0 == FileKind::Pack || forgotten.contains(file)) {
-        match obsolete_packs(repository, engine) {
+        match store.indexes().and_then(|local| obsolete_packs(repository, engine, local)) {
             Ok(packs) => forgotten.extend(packs.into_iter().map(|pack| (FileKind::Pack, pack))),
             Err(error) => log::debug!("backup: {error}"),
         }
@@ -121,18 +121,26 @@ fn missing_and_needed(repository: &Repository, engine: &dyn Engine) -> Vec<FileK
     missing
 }
 
-/// Returns the packs that are listed only in obsolete indexes.
+/// Returns the packs that only obsolete indexes list, among these `indexes`.
 pub(crate) fn obsolete_packs(
     repository: &Repository,
     engine: &dyn Engine,
+    indexes: impl IntoIterator<Item = FileId>,
 ) -> Result<BTreeSet<FileId>, Error> {
-    let obsolete = repository.store.going().obsolete_indexes();
-    let (mut in_obsolete, mut in_live) = (BTreeSet::new(), BTreeSet::new());
-    for index in repository.store.list(FileKind::Index)? {
-        let into = if obsolete.contains(&index.id) { &mut in_obsolete } else { &mut in_live };
-        into.extend(engine.packs(repository, index.id)?.iter().copied());
+    let marked = repository.store.going().obsolete_indexes();
+    let (obsolete, live): (Vec<_>, Vec<_>) =
+        indexes.into_iter().partition(|index| marked.contains(index));
+
+    let mut packs = BTreeSet::new();
+    for index in obsolete {
+        packs.extend(engine.packs(repository, index)?.iter().copied());
     }
-    Ok(in_obsolete.difference(&in_live).copied().collect())
+    for index in live {
+        for pack in engine.packs(repository, index)?.iter() {
+            packs.remove(pack);
+        }
+    }
+    Ok(packs)
 }
 
 /// Fetches every file of the given `kinds` that a peer has and this replica lacks, whether or not

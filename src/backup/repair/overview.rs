@@ -205,7 +205,8 @@ impl Overview {
         });
         local.behind = local.snapshot.is_none() && !status.lacking.is_empty();
 
-        let survey = CopySurvey::renew(overview.survey.take(), catalog, engine, node, repository)?;
+        let last = overview.survey.take().filter(|_| status.missing == 0);
+        let survey = CopySurvey::renew(last, catalog, engine, node, repository)?;
         overview.set_survey(survey);
         self.update(node, |known| {
             overview.local.bucket = known.local.bucket.take();

@@ -14,7 +14,7 @@
 //! later.
 
 use super::{Repository, TRIES};
-use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
+use crate::backup::file_id::{FileKind, RepositoryFile};
 use crate::backup::store::ledger::FileKey;
 use crate::backup::transfer::peers::Peer;
 use crate::backup::transfer::placement::Placement;
@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::{Condvar, Mutex};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,8 +46,8 @@ pub struct Replication {
     required: usize,
     event_sender: Sender<PushEvent>,
     events: Receiver<PushEvent>,
-    /// The snapshot files that were present at the start.
-    initial_snapshots: BTreeSet<FileId>,
+    /// The store's count of snapshot files that had arrived at the start.
+    initial_arrivals: u64,
 }
 
 /// The peers that have not been tried yet, best candidate first.
@@ -77,7 +77,7 @@ impl Replication {
         me: &Peer,
     ) -> Result<Replication, Error> {
         let (event_sender, events) = unbounded();
-        let initial_snapshots = repository.store.snapshots()?;
+        let initial_arrivals = repository.store.snapshot_arrivals();
         repository.store.residency().add_writer(repository.store.ledger());
         repository.store.pace().set_limits(&placement.bandwidths);
         let mut replication = Replication {
@@ -88,7 +88,7 @@ impl Replication {
             required: placement.min_copies,
             event_sender,
             events,
-            initial_snapshots,
+            initial_arrivals,
         };
         for _ in 1..placement.copies {
             replication.spawn_pusher()?;
@@ -138,7 +138,7 @@ impl Replication {
         let store = &self.repository.store;
         let _exclusive = store.going().receipts.write();
         // A snapshot that has arrived since the start may reference these files.
-        if store.snapshots().is_ok_and(|now| now == self.initial_snapshots) {
+        if store.snapshot_arrivals() == self.initial_arrivals {
             for file in added {
                 if let Err(error) = store.remove(file.kind, file.id) {
                     log::warn!("backup: {error}");

@@ -70,10 +70,7 @@ fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Lists the local index files and the missing ones, which may be being repaired from a peer.
 pub fn ids(repository: &Repository) -> Result<Vec<FileId>, Error> {
-    let mut ids = repository.store.indexes()?;
-    let known = repository.store.ledger().known().into_iter();
-    ids.extend(known.filter(|(kind, _)| *kind == FileKind::Index).map(|(_, id)| id));
-    Ok(ids.into_iter().collect())
+    Ok(Vec::from_iter(repository.store.all_indexes()?))
 }
 
 /// Reads and parses an index, fetching it from a peer if necessary.

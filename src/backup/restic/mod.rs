@@ -45,8 +45,8 @@
 //! (`backup/restore/compare.rs`). `find` does that for each snapshot and its predecessor, so its
 //! cost follows the amount of change. Equal files have equal blobs only within one repository.
 //!
-//! A restore in place pays one `fsync` per file, so that a crash leaves either version. Afterward,
-//! the daemon sends the target's names again, without the restore's patterns.
+//! A restore in place syncs files in batches before their renames, so that a crash leaves either
+//! version. Afterward, the daemon sends the target's names again, without the restore's patterns.
 //! `backup/restore/leftovers.rs` compares them with the disk. A tree does not show whether a file
 //! was absent or left out, so each snapshot records its rules.
 //!
@@ -230,16 +230,17 @@ impl Engine for RusticEngine {
     }
 }
 
-/// Returns the files that a snapshot references, sorted: `files`, `packs`, and the indexes that
-/// list those packs.
+/// Returns the files that a snapshot references, sorted: `files`, `packs`, and those of the
+/// `indexes` that list those packs.
 fn referenced_files(
     repository: &Repository,
+    indexes: BTreeSet<FileId>,
     packs: &BTreeSet<FileId>,
     files: &[FileKey],
 ) -> Result<Vec<FileKey>, Error> {
     let condemned = repository.store.going().obsolete_indexes();
     let mut referenced = files.to_vec();
-    let mut indexes = index::ids(repository)?;
+    let mut indexes = Vec::from_iter(indexes);
     // An index pending deletion is used only for packs that no other index lists.
     indexes.sort_by_key(|index| condemned.contains(index));
     let mut unindexed = packs.clone();

@@ -12,6 +12,10 @@ pub(super) struct Findings {
     unknown: Option<FileId>,
     insufficient_room: u64,
     tombstoned: BTreeSet<FileId>,
+    /// The number of snapshot files that have been stored.
+    pub arrivals: u64,
+    /// Whether a listing has shown that the ledger knows all local indexes.
+    pub has_listed_indexes: bool,
 }
 
 impl Findings {
@@ -23,6 +27,11 @@ impl Findings {
 }
 
 impl Store {
+    /// Returns a number that grows whenever a snapshot file is stored.
+    pub(crate) fn snapshot_arrivals(&self) -> u64 {
+        self.findings.lock().arrivals
+    }
+
     pub(crate) fn note_pruned(&self, snapshot: FileId) {
         self.findings.lock().pruned.insert(snapshot);
     }

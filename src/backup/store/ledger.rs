@@ -18,7 +18,8 @@
 //! - `-`: The file need not be here.
 //! - `removed AT`: The file was deleted and must not be fetched again.
 
-use crate::backup::file_id::{FileId, FileKind};
+use super::Present;
+use crate::backup::file_id::{FileId, FileKind, RepositoryFile};
 use crate::util::atomic_file;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -172,6 +173,11 @@ impl Ledger {
         self.packs_by_index.lock().get(&index).cloned()
     }
 
+    /// Returns the indexes whose packs are cached.
+    pub(crate) fn named(&self) -> BTreeSet<FileId> {
+        self.packs_by_index.lock().keys().copied().collect()
+    }
+
     /// Clears the cached pack lists, so that the indexes are read again.
     pub fn forget_names(&self) {
         self.packs_by_index.lock().clear();
@@ -248,11 +254,25 @@ impl Ledger {
     /// Returns `None` if it was never verified, has changed since, or the verification has expired.
     pub fn proven(&self, key: FileKey, file: &Metadata) -> Option<u64> {
         let proof = (*self.expected.lock().get(&key)?)?;
-        let now = now();
-        let is_valid = proof.fingerprint == Fingerprint::of(file)
-            && proof.at <= now + MAX_CLOCK_SKEW_SECONDS
-            && now < proof.at.saturating_add(self.validity.as_secs());
+        let is_valid = proof.fingerprint == Fingerprint::of(file) && self.is_current(proof, now());
         is_valid.then_some(proof.at)
+    }
+
+    /// Returns all expected files as they were when they were verified, or `None` if one has no
+    /// current verification.
+    pub(crate) fn all_proven(&self) -> Option<Vec<Present>> {
+        let now = now();
+        let present = |(&(kind, id), proof): (&FileKey, &Option<Verification>)| {
+            let proof = proof.filter(|it| self.is_current(*it, now))?;
+            let file = RepositoryFile { kind, id, size: proof.fingerprint.size };
+            Some(Present { file, proven: Some(proof.at) })
+        };
+        self.expected.lock().iter().map(present).collect()
+    }
+
+    fn is_current(&self, proof: Verification, now: u64) -> bool {
+        proof.at <= now + MAX_CLOCK_SKEW_SECONDS
+            && now < proof.at.saturating_add(self.validity.as_secs())
     }
 
     /// Returns whether the file is expected.
@@ -263,6 +283,11 @@ impl Ledger {
     /// Returns all expected files.
     pub fn known(&self) -> Vec<FileKey> {
         self.expected.lock().keys().copied().collect()
+    }
+
+    pub(crate) fn known_indexes(&self) -> BTreeSet<FileId> {
+        let expected = self.expected.lock();
+        expected.keys().filter(|(kind, _)| *kind == FileKind::Index).map(|(_, id)| *id).collect()
     }
 
     fn record(&self, key: FileKey, proof: Option<Verification>) {

@@ -66,6 +66,24 @@ impl Store {
         Ok(ids)
     }
 
+    /// Returns the ids of the local indexes and the missing ones, which may be being repaired from
+    /// a peer.
+    pub(crate) fn all_indexes(&self) -> Result<BTreeSet<FileId>, Error> {
+        let local = self.indexes()?;
+        let known = self.ledger.known_indexes();
+
+        self.findings.lock().has_listed_indexes = local.is_subset(&known);
+        Ok(&local | &known)
+    }
+
+    /// Like [`Store::all_indexes`], but reads no directory once the ledger knows them all. It can
+    /// miss an index that another program has put there, whose packs no writer may use before they
+    /// are verified.
+    pub(crate) fn indexes_for_writer(&self) -> Result<BTreeSet<FileId>, Error> {
+        let has_listed = self.findings.lock().has_listed_indexes;
+        if has_listed { Ok(self.ledger.known_indexes()) } else { self.all_indexes() }
+    }
+
     /// Returns the ids of the local snapshots, including pending ones, without a `stat` of each
     /// file.
     pub fn snapshots(&self) -> Result<BTreeSet<FileId>, Error> {

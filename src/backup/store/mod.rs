@@ -305,6 +305,7 @@ impl Store {
         }
         let path = self.arrival_path(kind, id);
         let file = self.writer.put(&path, Some(id), write)?;
+        self.findings.lock().arrivals += u64::from(kind == FileKind::Snapshot);
         self.record_verified(kind, id, &path, &file);
         remove_if_present(&self.damaged_path(id))
     }

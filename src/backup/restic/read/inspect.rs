@@ -25,7 +25,7 @@ pub fn inspect(
     let blobs = BlobReader::of_local(repository)?;
     let mut walk = TreeWalk { blobs, packs: BTreeSet::new(), sizes: HashMap::new() };
     let size = walk.measure(file_id(&file.tree))?;
-    let needs = referenced_files(repository, &walk.packs, &[])?;
+    let needs = referenced_files(repository, repository.store.all_indexes()?, &walk.packs, &[])?;
     let archived = Archived { snapshot, id, bytes: size.bytes, unpacked: None, needs };
     Ok(ExternalSnapshot {
         files: ArchivedFiles { archived, tree: file_id(&file.tree) },

@@ -89,9 +89,59 @@ fn snapshot_references_its_indexes_after_ledger_reset() {
     let packs = archived.needs.iter().filter(|(kind, _)| *kind == FileKind::Pack);
     let packs: BTreeSet<FileId> = packs.map(|(_, id)| *id).collect();
     repository.store.ledger().forget_names();
-    assert_eq!(referenced_files(&repository, &packs, &[]).unwrap(), archived.needs);
+    let indexes = repository.store.all_indexes().unwrap();
+    assert_eq!(
+        referenced_files(&repository, indexes.clone(), &packs, &[]).unwrap(),
+        archived.needs
+    );
     // A pack that no index lists is unreadable.
-    assert!(referenced_files(&repository, &BTreeSet::from([FileId::of(b"other")]), &[]).is_err());
+    assert!(referenced_files(&repository, indexes, &[FileId::of(b"other")].into(), &[]).is_err());
+}
+
+/// So many snapshots make the writer keep its table of blobs.
+#[test]
+fn a_writer_uses_the_indexes_that_have_come_and_none_that_have_gone() {
+    let (_directory, _, repository) = start();
+    let store = &repository.store;
+    let packs = |number: u8| {
+        let needs = write(&repository, &[number], false).needs;
+        BTreeSet::from_iter(needs.into_iter().filter(|(kind, _)| *kind == FileKind::Pack))
+    };
+    let first = Vec::from_iter((0..40).map(packs));
+    for number in [39, 0] {
+        assert!(!packs(number).is_disjoint(&first[number as usize]), "{number} is stored again");
+    }
+    let table = || write::blob_table::BlobTable::of(&repository).unwrap();
+    assert!(Arc::ptr_eq(&table(), &table()));
+
+    let before = store.indexes().unwrap();
+    let pruned = packs(40);
+    assert!(!packs(40).is_disjoint(&pruned));
+    store.going().set_obsolete_indexes(&store.indexes().unwrap() - &before);
+    assert!(packs(40).is_disjoint(&pruned));
+
+    // What an earlier backup has found intact is checked again.
+    first[0].iter().for_each(|pack| store.ledger().doubt(*pack));
+    assert!(packs(0).is_disjoint(&first[0]));
+}
+
+#[test]
+fn a_writer_lists_the_indexes_only_until_the_ledger_knows_them_all() {
+    let (_directory, _, repository) = start();
+    let store = &repository.store;
+    let index = FileId::of(b"index");
+    store.write(FileKind::Index, index, &[b"index"]).unwrap();
+    store.ledger().forget((FileKind::Index, index));
+
+    for _ in 0..2 {
+        assert_eq!(store.indexes_for_writer().unwrap(), [index].into());
+    }
+
+    assert!(store.prove(FileKind::Index, index).unwrap());
+    store.indexes_for_writer().unwrap();
+    std::fs::write(store.root().join(FileKind::Index.path(FileId::of(b"other"))), "other").unwrap();
+    assert_eq!(store.indexes_for_writer().unwrap(), [index].into());
+    assert_eq!(store.all_indexes().unwrap().len(), 2);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Chunks, deduplicates and packs data into restic's format.
 
+pub(super) mod blob_table;
 mod chunk_ids;
 mod chunker;
 mod dedup_index;

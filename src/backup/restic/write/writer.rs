@@ -80,7 +80,8 @@ impl SnapshotWriter {
         let snapshot = crypto::encrypt(self.repository.key()?, &json)?;
         let mut packs = self.blobs.dedup.referenced_packs();
         packs.extend(added.iter().filter(|(kind, _)| *kind == FileKind::Pack).map(|(_, id)| *id));
-        let needs = referenced_files(&self.repository, &packs, &added)?;
+        let indexes = self.repository.store.indexes_for_writer()?;
+        let needs = referenced_files(&self.repository, indexes, &packs, &added)?;
         Ok(Archived { id: FileId::of(&snapshot), snapshot, bytes, unpacked: None, needs })
     }
 }
