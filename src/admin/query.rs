@@ -37,19 +37,22 @@ pub(crate) enum Query {
     Status,
     /// The path without symbolic links, and then the listing of all locks for a user.
     Locks { path: Vec<u8>, json: bool, uid: u32 },
-    /// Each [`Output`] as JSON.
+    /// For a listing, each [`Output`] as JSON. For an undo, the messages of its planning.
     History { request: Request, caller: Caller },
     /// A [`SavedTree`].
     Save { path: Vec<u8> },
 }
 
 impl Query {
-    /// Returns whether the query proposes in its host's name, which no replica does for it.
-    fn needs_session(&self) -> bool {
+    fn action(&self) -> Option<Action> {
         match self {
-            Query::History { request, .. } => !matches!(request.action, Action::List { .. }),
-            _ => false,
+            Query::History { request, .. } => Some(request.action),
+            _ => None,
         }
+    }
+
+    fn is_undo(&self) -> bool {
+        matches!(self.action(), Some(Action::Undo { .. } | Action::ForcedUndo { .. }))
     }
 
     /// Has a replica answer. Returns `None`, before any block, if none does.
@@ -58,15 +61,21 @@ impl Query {
         let mut call = SERVICE.open(dial, self).ok()?;
         let is_accepted: bool = call.receive().ok()?;
 
-        // The replica is silent while it copies a subtree, which can be of any size.
-        if matches!(self, Query::Save { .. }) {
+        // The replica is silent while it copies or compares a subtree, which can be of any size.
+        if matches!(self, Query::Save { .. }) || self.is_undo() {
             call.set_timeout(None).ok()?;
         }
         is_accepted.then(|| blocks::receive(call, each))
     }
 
     /// Passes the blocks of the answer to `each`. Fails with `BrokenPipe` if that wants no more.
-    pub fn answer(&self, cluster: &Arc<dyn Cluster>, each: Sink<'_>) -> io::Result<()> {
+    /// `certificate` is that of the asking host.
+    pub fn answer(
+        &self,
+        cluster: &Arc<dyn Cluster>,
+        certificate: u64,
+        each: Sink<'_>,
+    ) -> io::Result<()> {
         let each = RefCell::new(each);
         let emit = |block: &[u8]| -> io::Result<()> {
             if each.borrow_mut()(block) { Ok(()) } else { Err(ErrorKind::BrokenPipe.into()) }
@@ -84,6 +93,10 @@ impl Query {
             }
             Query::History { request, caller } => {
                 let viewer = Viewer::without_mount(&**cluster, caller.clone());
+                if self.is_undo() {
+                    return request.plan_undo(&**cluster, &viewer, certificate, &emit);
+                }
+
                 let emit = &|it: Output| emit(&serde_json::to_vec(&it)?);
                 request.run(&**cluster, &viewer, false, emit)
             }
@@ -113,7 +126,11 @@ pub(super) fn offer(node: &Node) {
     let serve = move |mut call: Call| {
         let query = SERVICE.accept(&mut call)?;
         let is_squashed = cluster.tree().token_squashes_root(call.subject()?.incarnation);
-        let is_for_caller = query.needs_session() || is_squashed && query.uses_root_rights();
+        let certificate = call.key()?;
+
+        // No replica proposes in another host's name.
+        let proposes = matches!(query.action(), Some(Action::Erase));
+        let is_for_caller = proposes || is_squashed && query.uses_root_rights();
 
         let slot = Arc::clone(&running);
         let has_room = Arc::strong_count(&slot) <= 1 + RUNNING_MAX;
@@ -123,7 +140,7 @@ pub(super) fn offer(node: &Node) {
         }
 
         call.send(&true)?;
-        blocks::send(call, |each| query.answer(&cluster, each))
+        blocks::send(call, |each| query.answer(&cluster, certificate, each))
     };
     node.bulk().offer(SERVICE.name, Arc::new(serve));
 }

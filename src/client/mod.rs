@@ -30,6 +30,7 @@ mod locks;
 mod names;
 mod whole;
 
+pub(crate) use crate::tree::projection::{Detail, WANTED_PATHS_MAX};
 pub(crate) use crate::tree::{
     ATOMIC_XATTR, ELF_MAGIC, FENCE_COUNT_XATTR, LOCKED_XATTR, REREGISTER_XATTR, SQUASH_XATTR,
     STORED_XATTR, TRUST_XATTR,
@@ -46,7 +47,7 @@ use crate::tree::history::{Extent, Origin};
 use crate::tree::{
     Attributes, CONTROL_NAME, Command, Create, IfTaken, Ino, Kind, Name, NewNode, Refusal,
     RenameMode, Reply, SessionId, SetAttributes, TimeOrStamp, Tree, Write, WritePosition,
-    XattrMode,
+    XattrMode, Zxid,
 };
 use crate::util::oneshot;
 use crate::util::random;
@@ -158,18 +159,6 @@ impl Files {
         Ok(PathBuf::from(OsString::from_vec(canonical?)))
     }
 
-    /// Returns whether this client has only parts of the tree, and `path` may lead out of them.
-    pub(crate) fn may_lead_out(&self, path: &Path) -> bool {
-        let tree = self.cluster.tree();
-        let is_detour = |prefix: &Path| {
-            let ino = tree.at_path(prefix.as_os_str().as_bytes());
-            prefix.ends_with("..") || ino.is_some_and(|ino| tree.symlink_target(ino).is_ok())
-        };
-
-        let plain = PathBuf::from_iter(path.components().filter(|it| *it != Component::CurDir));
-        tree.is_projection() && plain.ancestors().any(is_detour)
-    }
-
     /// Returns a file's content. Fails for a backup stream, whose data is not in the tree.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let is_squashed = self.cluster.squashes(self.owner.uid);
@@ -200,10 +189,10 @@ impl Files {
         let directory = resolve_existing(&tree, path, true)?;
         let mut entries = Vec::new();
         let listed = tree.list(directory, 0, &mut |entry| {
-            let attributes = tree.attributes(entry.ino);
-            let entry =
-                attributes.map(|inode| Entry { name: entry.name.to_vec(), attributes: inode });
-            entries.extend(entry);
+            if let Some(mut attributes) = tree.attributes(entry.ino) {
+                attributes.size = tree.outlined_entries(entry.ino).unwrap_or(attributes.size);
+                entries.push(Entry { name: entry.name.to_vec(), attributes });
+            }
             true
         });
         listed.map_err(refused)?;
@@ -421,11 +410,13 @@ impl Files {
     /// Applies root squashing to a command, and adds its author for the history.
     fn prepare(&self, command: Command) -> io::Result<Command> {
         let command = self.apply_root_squash(command)?;
-        let uid = self.owner.uid;
-
         let tree = self.cluster.tree();
-        let origin = self.origin.clone().unwrap_or_else(|| self.issuer.origin(uid, tree.zxid()));
-        Ok(tree.with_origin(command, origin))
+        Ok(tree.with_origin(command, self.origin(tree.zxid())))
+    }
+
+    /// `applied` is the zxid of the local tree.
+    fn origin(&self, applied: Zxid) -> Origin {
+        self.origin.clone().unwrap_or_else(|| self.issuer.origin(self.owner.uid, applied))
     }
 
     /// Submits a command in the client's session and waits for the reply.

@@ -94,7 +94,7 @@ impl Tree {
             let Some(inode) = self.inodes.get(ino) else { return true };
             each(DirectoryEntry { cookie, name, ino, kind: inode.body.kind() })
         };
-        if listed.state.role.has_tickets() {
+        if listed.state.role.has_tickets() && self.outlined_entries(directory).is_none() {
             let after = cookie.saturating_sub(TICKET_COOKIE_BASE);
             for (sequence, name, ticket) in self.locks.tickets_after(directory, after) {
                 let visible = listed.entries.find(name).is_some_and(|(_, ino)| ino == ticket);

@@ -11,6 +11,7 @@ mod mounted_files;
 mod mounted_jobs;
 mod mounted_put;
 mod mounted_tree;
+mod needs;
 pub mod offline;
 mod remote;
 mod replicas;
@@ -25,6 +26,7 @@ pub use tree_access::{Destination, LockListing, PastPath, ServedInode, TreeAcces
 
 use super::at::AtArgs;
 use crate::admin::find_mount;
+use crate::client::Detail;
 use crate::cluster::Status;
 use crate::config::{self, Config, Flags};
 use crate::error::Error;
@@ -33,6 +35,7 @@ use crate::observer::state::State;
 use crate::observer::{ObserverConfig, ObserverKind};
 use crate::util::input;
 use mounted_tree::MountedTree;
+use needs::Needs;
 use remote::RemoteTree;
 use replicas::Replicas;
 use std::ffi::OsString;
@@ -146,20 +149,26 @@ impl TargetArgs {
         arguments
     }
 
-    /// Returns access to the files at and below `paths`.
-    pub fn to_read(&self, paths: &[impl AsRef<Path>]) -> Result<Box<dyn FileAccess>, Error> {
+    /// Returns access for a command that reads no more than `detail` of `paths`.
+    pub fn to_read(
+        &self,
+        paths: &[impl AsRef<Path>],
+        detail: Detail,
+    ) -> Result<Box<dyn FileAccess>, Error> {
         if !self.is_remote() {
             return Ok(Box::new(Mounts));
         }
-        Ok(Box::new(RemoteTree::connect(self, ObserverKind::Reader, paths)?.warn_if_stale()))
+        let needs = Needs::of(paths, detail);
+        Ok(Box::new(RemoteTree::connect(self, ObserverKind::Reader, &needs)?.warn_if_stale()))
     }
 
-    /// Returns access for a command that writes, creates or removes `paths`.
-    pub fn to_change(&self, paths: &[&Path]) -> Result<Box<dyn FileAccess>, Error> {
+    /// Returns access for a command that writes, creates or removes `paths`, and reads no more than
+    /// `detail` of them.
+    pub fn to_change(&self, paths: &[&Path], detail: Detail) -> Result<Box<dyn FileAccess>, Error> {
         if !self.is_remote() {
             return Ok(Box::new(Mounts));
         }
-        Ok(Box::new(RemoteTree::to_change(self, paths, &[])?.warn_if_stale()))
+        Ok(Box::new(RemoteTree::to_change(self, paths, detail, &[])?.warn_if_stale()))
     }
 
     /// Returns access for a job that locks `paths`. Fails if that takes longer than `timeout`.

@@ -7,6 +7,7 @@ use super::tree_access::{
 use super::watch::{InotifySource, WatchSource};
 use crate::admin::{Daemon, RestoreEvent, Verb, find_mount};
 use crate::cli::at::{self, AtArgs};
+use crate::client::Detail;
 use crate::cluster::Status;
 use crate::cluster::mounted_inode::MountedInode;
 use crate::edits::graft::publish::{PublishRequest, Published};
@@ -48,7 +49,7 @@ impl TreeAccess for MountedTree<'_> {
         at::is_missing(path)
     }
 
-    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
+    fn watch_only(&self, path: &Path, _: Detail) -> Result<Box<dyn WatchSource>, Error> {
         Ok(Box::new(InotifySource::new(path)?))
     }
 

@@ -2,16 +2,16 @@
 
 use super::TargetArgs;
 use super::file_access::{FileAccess, Stat, is_gone, write_error};
+use super::needs::Needs;
 use crate::admin::find_mount::{OUT_OF_SIGHT, destination};
-use crate::client::{Files, Owner, Role};
+use crate::client::{Detail, Files, Owner, Role};
 use crate::error::Error;
 use crate::observer::{Observer, ObserverKind};
 use rustix::process::{getegid, geteuid};
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,24 +26,24 @@ pub struct RemoteTree {
 }
 
 impl RemoteTree {
-    /// Starts an observer, and blocks until it has what is at and below `paths`. With a quorum,
-    /// that is at least as recent as this call.
-    pub fn connect(
+    /// Starts an observer, and blocks until it has what is needed. With a quorum, that is at least
+    /// as recent as this call.
+    pub(super) fn connect(
         site: &TargetArgs,
         kind: ObserverKind,
-        paths: &[impl AsRef<Path>],
+        needs: &Needs,
     ) -> Result<RemoteTree, Error> {
-        RemoteTree::with_umask(site, kind, paths, umask())
+        RemoteTree::with_umask(site, kind, needs, umask())
     }
 
     pub(super) fn with_umask(
         site: &TargetArgs,
         kind: ObserverKind,
-        paths: &[impl AsRef<Path>],
+        needs: &Needs,
         umask: u32,
     ) -> Result<RemoteTree, Error> {
         let config = site.observer_config(kind)?;
-        let observer = match wanted_paths(paths) {
+        let observer = match needs.requests() {
             Some(wanted) => Observer::start_narrow(config, wanted)?,
             None => Observer::start(config)?,
         };
@@ -53,24 +53,39 @@ impl RemoteTree {
         Ok(RemoteTree { files: Files::new(Arc::new(observer.clone()), owner), observer })
     }
 
-    /// Connects with a session, to write, create or remove `paths`. Also fetches `further`.
+    /// Connects with a session, to write, create or remove `paths`. Fetches `detail` of each, the
+    /// attributes of their directories, and all of `further`.
     pub(super) fn to_change(
         site: &TargetArgs,
         paths: &[&Path],
+        detail: Detail,
         further: &[&Path],
     ) -> Result<RemoteTree, Error> {
-        let mut fetched = Vec::from_iter(paths.iter().map(|path| needed_for(path, |_| true)));
-        fetched.extend(further);
-        let remote = RemoteTree::connect(site, ObserverKind::Process, &fetched)?;
+        let directories = || paths.iter().map(|path| needed_for(path, |_| true));
+        let mut needs = Needs::of(further, Detail::Whole).and(directories(), Detail::Entry);
+        needs = needs.and(paths, detail);
+        if needs.are_too_many() {
+            needs = Needs::of(further, Detail::Whole).and(directories(), detail.of_parent());
+        }
+        let remote = RemoteTree::connect(site, ObserverKind::Process, &needs)?;
 
-        let mut missing = Vec::from_iter(paths.iter().map(|path| remote.needed_to_change(path)));
-        missing.retain(|needed| !fetched.iter().any(|top| needed.starts_with(top)));
-        if missing.is_empty() || !remote.files.cluster().tree().is_projection() {
+        let directories = paths.iter().map(|path| remote.needed_to_change(path));
+        let directories = Vec::from_iter(directories.filter(|it| !needs.names(it)));
+        // A replica follows a link only on a path that was named to it.
+        let links =
+            Vec::from_iter(paths.iter().filter(|it| !needs.names(it) && remote.is_link(it)));
+        if directories.is_empty() && links.is_empty() || needs.requests().is_none() {
             return Ok(remote);
         }
 
         drop(remote);
-        RemoteTree::connect(site, ObserverKind::Process, &[fetched, missing].concat())
+        let needs = needs.and(directories, Detail::Entry).and(links, detail);
+        RemoteTree::connect(site, ObserverKind::Process, &needs)
+    }
+
+    fn is_link(&self, path: &Path) -> bool {
+        let found = self.files.look(path, false);
+        found.is_ok_and(|it| self.files.cluster().tree().symlink_target(it.ino).is_ok())
     }
 
     /// Like [`needed_for`], now that the way to `path` is known.
@@ -78,9 +93,9 @@ impl RemoteTree {
         let needed = needed_for(path, |directory| self.is_directory(directory));
         let is_in_root = needed == path || !self.is_directory(needed);
 
-        // A squashed root is held to the mode of the tree's root, which only the whole tree shows.
+        // A squashed root is held to the mode of the tree's root.
         let needs_root = is_in_root && self.files.cluster().squashes(geteuid().as_raw());
-        if needs_root || self.files.may_lead_out(path) { Path::new("/") } else { needed }
+        if needs_root { Path::new("/") } else { needed }
     }
 
     /// Resolves the links in the longest existing prefix of `path`, as a mount would. Fails if this
@@ -195,20 +210,6 @@ fn needed_for(path: &Path, exists: impl Fn(&Path) -> bool) -> &Path {
         }
     }
     needed
-}
-
-/// Returns the paths as a replica takes them, or `None` if one is the root or may lead anywhere.
-fn wanted_paths(paths: &[impl AsRef<Path>]) -> Option<Vec<String>> {
-    let plain = |path: &Path| {
-        let names = path.components().filter_map(|component| match component {
-            Component::Normal(name) => Some(name.to_str().map(|name| format!("/{name}"))),
-            Component::ParentDir => Some(None),
-            _ => None,
-        });
-        names.collect::<Option<String>>().filter(|path| !path.is_empty())
-    };
-    let unique: Option<BTreeSet<_>> = paths.iter().map(|path| plain(path.as_ref())).collect();
-    unique.map(Vec::from_iter)
 }
 
 /// Fails if `path` is an ephemeral entry or a ticket. It would end with this command's session, or

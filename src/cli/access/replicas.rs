@@ -1,6 +1,7 @@
 //! [`TreeAccess`] with `--cluster`. A replica answers, or else this process fetches the tree.
 
 use super::file_access::is_gone;
+use super::needs::Needs;
 use super::tree_access::{
     Destination, Emit, LockListing, PastPath, ServedInode, TreeAccess, ends_with_slash,
     warn_of_unseen_locks,
@@ -9,18 +10,19 @@ use super::watch::{RemoteSource, WatchSource};
 use super::{RemoteTree, TargetArgs};
 use crate::admin::Daemon;
 use crate::admin::query::Query;
+use crate::client::Detail;
 use crate::cluster::Status;
 use crate::console::member_view::MemberView;
 use crate::edits::graft::publish::{PublishRequest, Published};
 use crate::edits::graft::{Caller, Step};
-use crate::edits::history::{Action, Request, Viewer, normalize};
+use crate::edits::history::{Action, Output, Planning, Request, Viewer, normalize};
 use crate::edits::saved_tree::SavedTree;
 use crate::edits::tree_restore::{TreePlace, TreeRestore};
 use crate::error::Error;
 use crate::observer::ObserverKind;
 use indicatif::ProgressBar;
 use rustix::process::{getegid, geteuid, getgroups};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -46,11 +48,11 @@ impl TreeAccess for Replicas<'_> {
         };
 
         // The first fetch finds a directory without its contents. Only the second finds a file.
-        lacks(self.fetch_way_to(path)) && lacks(self.fetch(path))
+        lacks(self.fetch_way_to(path)) && lacks(self.fetch(path, Detail::Entry))
     }
 
-    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
-        let remote = self.fetch(path)?.warn_if_stale();
+    fn watch_only(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error> {
+        let remote = self.fetch(path, detail)?.warn_if_stale();
         remote.resolve(path)?;
         Ok(Box::new(RemoteSource::new(path, remote)))
     }
@@ -85,8 +87,13 @@ impl TreeAccess for Replicas<'_> {
             return self.query(&query, |it| emit(serde_json::from_slice(it)?));
         }
 
-        // No replica proposes in this host's name.
-        let remote = RemoteTree::connect(self.site, ObserverKind::Process, &["/"])?.warn_if_stale();
+        if !matches!(action, Action::Erase)
+            && let Some(outcome) = self.undo(&request, &caller, allows_new_readers, emit)?
+        {
+            return Ok(outcome);
+        }
+
+        let remote = self.open_session(&Needs::whole_tree())?.warn_if_stale();
         let cluster = &**remote.files.cluster();
         let viewer = Viewer::without_mount(cluster, caller);
         remote.unless_refused(request.run(cluster, &viewer, allows_new_readers, emit))
@@ -101,7 +108,7 @@ impl TreeAccess for Replicas<'_> {
         // A link may lead anywhere too.
         let needs_all = request.dry_run || request.has_upward_links();
         let further = Vec::from_iter(needs_all.then_some(Path::new("/")));
-        let remote = RemoteTree::to_change(self.site, &[directory], &further)?;
+        let remote = RemoteTree::to_change(self.site, &[directory], Detail::Whole, &further)?;
 
         let resolved = normalize(remote.resolve(directory)?.as_os_str().as_bytes());
         request.directory = resolved.map_err(Error::file("find", directory))?;
@@ -126,7 +133,7 @@ impl TreeAccess for Replicas<'_> {
     }
 
     fn find_inode(&self, path: &Path) -> Result<ServedInode, Error> {
-        let remote = self.fetch(path)?.warn_if_stale();
+        let remote = self.fetch(path, Detail::Entry)?.warn_if_stale();
         let found = remote.files.look(&remote.resolve(path)?, true);
         let ino = found.map_err(Error::file("find", path))?.ino.0;
         Ok(ServedInode { daemon: self.daemon()?, ino })
@@ -135,7 +142,7 @@ impl TreeAccess for Replicas<'_> {
     fn save(&self, path: &Path, _: &ProgressBar) -> Result<SavedTree, Error> {
         let path = self.resolve(&self.site.resolve(path)?)?;
         if path == Path::new("/") {
-            return SavedTree::take(&**self.fetch(&path)?.files.cluster(), b"/");
+            return SavedTree::take(&**self.fetch(&path, Detail::Whole)?.files.cluster(), b"/");
         }
 
         let mut saved = None;
@@ -149,7 +156,7 @@ impl TreeAccess for Replicas<'_> {
         let place = TreePlace::from_root(&self.resolve(&self.site.resolve(directory)?)?);
         let restore = |request: &TreeRestore, saved: &SavedTree, report: &mut dyn FnMut(&Step)| {
             // The plan is tried on a copy, against limits, quotas and fences anywhere in the tree.
-            let remote = RemoteTree::connect(self.site, ObserverKind::Process, &["/"])?;
+            let remote = self.open_session(&Needs::whole_tree())?;
             let cluster = &**remote.files.cluster();
             request.run(cluster, cluster, saved, report)
         };
@@ -158,14 +165,17 @@ impl TreeAccess for Replicas<'_> {
 }
 
 impl Replicas<'_> {
-    /// Fetches what is at and below `path`.
-    fn fetch(&self, path: &Path) -> Result<RemoteTree, Error> {
-        RemoteTree::connect(self.site, ObserverKind::Reader, &[path])
+    fn fetch(&self, path: &Path, detail: Detail) -> Result<RemoteTree, Error> {
+        RemoteTree::connect(self.site, ObserverKind::Reader, &Needs::of([path], detail))
+    }
+
+    fn open_session(&self, needs: &Needs) -> Result<RemoteTree, Error> {
+        RemoteTree::connect(self.site, ObserverKind::Process, needs)
     }
 
     /// Fetches the directories and links on the way to `path`, by asking for any one name below it.
     fn fetch_way_to(&self, path: &Path) -> Result<RemoteTree, Error> {
-        self.fetch(&path.join(".keepfs"))
+        self.fetch(&path.join(".keepfs"), Detail::Whole)
     }
 
     /// See [`RemoteTree::resolve`].
@@ -175,6 +185,45 @@ impl Replicas<'_> {
         } else {
             self.fetch_way_to(path)?.resolve(path)
         }
+    }
+
+    /// Has a replica plan an undo, and commits that plan: no replica proposes in this host's name.
+    /// Returns `None` if no replica plans it. The outer error is that of the connection.
+    fn undo(
+        &self,
+        request: &Request,
+        caller: &Caller,
+        allows_new_readers: bool,
+        emit: Emit<'_>,
+    ) -> Result<Option<io::Result<()>>, Error> {
+        // The replica holds the plan to the scope and the locks of this host, by its session.
+        let mut remote = self.open_session(&Needs::default())?.warn_if_stale();
+        if let Err(error) = Request::begin_undo(&**remote.files.cluster()) {
+            return remote.unless_refused(Err(error)).map(Some);
+        }
+
+        let mut plan = None;
+        let query = Query::History { request: request.clone(), caller: caller.clone() };
+        let config = self.site.observer_config(ObserverKind::Reader)?;
+        let outcome = query.ask(&config, &mut |block| match Planning::from_bytes(block) {
+            Some(Planning::Reached(zxid)) => emit(Output::Progress(zxid)).is_ok(),
+            Some(Planning::Done(done)) => plan.replace(done).is_none(),
+            None => false,
+        });
+        let plan = match (outcome, plan) {
+            (Some(Err(error)), _) => return remote.unless_refused(Err(error)).map(Some),
+            (_, None) => return Ok(None),
+            (_, Some(plan)) => plan,
+        };
+
+        if let Some((top, detail)) = plan.needs().filter(|_| !request.action.is_read_only()) {
+            drop(remote);
+            remote = self.open_session(&Needs::of([OsStr::from_bytes(top)], detail))?;
+        }
+        let cluster = &**remote.files.cluster();
+        let viewer = Viewer::without_mount(cluster, caller.clone());
+        let outcome = request.commit_undo(*plan, cluster, &viewer, allows_new_readers, emit);
+        remote.unless_refused(outcome).map(Some)
     }
 
     /// Passes each block of the answer to `each`. The outer error is that of the connection.
@@ -190,18 +239,19 @@ impl Replicas<'_> {
         };
 
         let kind = ObserverKind::Reader;
-        if let Some(outcome) = query.ask(&self.site.observer_config(kind)?, sink) {
+        let config = self.site.observer_config(kind)?;
+        if let Some(outcome) = query.ask(&config, sink) {
             return Ok(taken.and(outcome));
         }
 
-        let remote = RemoteTree::connect(self.site, kind, &["/"])?.warn_if_stale();
+        let remote = RemoteTree::connect(self.site, kind, &Needs::whole_tree())?.warn_if_stale();
         if let Query::Locks { path, .. } = query
             && !remote.files.cluster().tree().has_all_of(path)
         {
             warn_of_unseen_locks(Path::new(&OsString::from_vec(path.clone())));
         }
 
-        let outcome = query.answer(remote.files.cluster(), sink);
+        let outcome = query.answer(remote.files.cluster(), config.certificate.number(), sink);
         remote.unless_refused(taken.and(outcome))
     }
 
@@ -213,9 +263,8 @@ impl Replicas<'_> {
             true
         });
 
-        let whole_tree = of_replica.is_none().then_some("/");
-        let observer =
-            RemoteTree::connect(self.site, ObserverKind::Reader, whole_tree.as_slice())?.observer;
+        let needs = if of_replica.is_some() { Needs::default() } else { Needs::whole_tree() };
+        let observer = RemoteTree::connect(self.site, ObserverKind::Reader, &needs)?.observer;
         let mut status = Status::examine(&observer);
         if let Some(replica) = of_replica {
             status.take_tree_state(replica);

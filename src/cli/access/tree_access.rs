@@ -3,6 +3,7 @@
 use super::watch::WatchSource;
 use crate::admin::Daemon;
 use crate::admin::find_mount::PARTLY_IN_SIGHT;
+use crate::client::Detail;
 use crate::edits::graft::publish::{PublishRequest, Published};
 use crate::edits::graft::{Step, Summary};
 use crate::edits::history::{Action, Output};
@@ -20,7 +21,11 @@ pub trait TreeAccess {
     fn mount(&self) -> Result<PathBuf, Error>;
     /// Returns whether `path` is known not to exist.
     fn is_missing(&self, path: &Path) -> bool;
-    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error>;
+    /// Returns a source of which no more than `detail` may be read.
+    fn watch_only(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error>;
+    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
+        self.watch_only(path, Detail::Whole)
+    }
 
     /// Resolves an argument that need not exist any more. A final link stands for itself.
     fn find_past(&self, path: &Path) -> Result<PastPath, Error>;

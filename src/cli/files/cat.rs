@@ -2,6 +2,7 @@
 
 use crate::cli::access::TargetArgs;
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,7 +27,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let paths = args.paths.iter().map(|path| args.site.resolve(path));
     let paths = paths.collect::<Result<Vec<_>, _>>()?;
 
-    let files = args.site.to_read(&paths)?;
+    let files = args.site.to_read(&paths, Detail::Whole)?;
     paths.iter().try_for_each(|path| files.print(path))?;
     Ok(ExitCode::SUCCESS)
 }

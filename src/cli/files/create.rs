@@ -2,6 +2,7 @@
 
 use crate::cli::access::TargetArgs;
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,7 +32,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = &args.site.resolve(&args.path)?;
     let content = args.content.as_ref().map_or_else(String::new, |content| format!("{content}\n"));
 
-    let created = args.site.to_change(&[path])?.create(path, content.as_bytes())?;
+    let created = args.site.to_change(&[path], Detail::Entry)?.create(path, content.as_bytes())?;
     crate::cli::print_line(created.display());
     Ok(ExitCode::SUCCESS)
 }

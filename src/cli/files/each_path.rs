@@ -2,6 +2,7 @@
 
 use crate::cli::access::{FileAccess, TargetArgs};
 use crate::cli::{print_error, print_line};
+use crate::client::Detail;
 use crate::error::Error;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -20,15 +21,16 @@ pub struct EachPath {
 
 impl EachPath {
     /// Calls `operation` for each path, even after a failure.
-    /// `other` is a further path that it may change.
+    /// `others` are further paths that it may change. It reads no more than `detail` of any.
     pub fn run(
         &self,
         paths: &[PathBuf],
-        other: Option<&Path>,
+        others: &[PathBuf],
+        detail: Detail,
         operation: impl Fn(&dyn FileAccess, &Path) -> Result<(), Error>,
     ) -> Result<ExitCode, Error> {
-        let changed = Vec::from_iter(paths.iter().map(PathBuf::as_path).chain(other));
-        let files = self.site.to_change(&changed)?;
+        let changed = Vec::from_iter(paths.iter().chain(others).map(PathBuf::as_path));
+        let files = self.site.to_change(&changed, detail)?;
 
         let (mut rows, mut code) = (Vec::new(), ExitCode::SUCCESS);
         for path in paths {

@@ -2,6 +2,7 @@
 
 use crate::cli::access::{Stat, TargetArgs};
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use crate::util::escape;
 use jiff::Timestamp;
@@ -36,7 +37,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let path = args.site.resolve(&args.path)?;
     let path = &if args.path == Path::new("/") { args.site.root()? } else { path };
-    let rows = args.site.to_read(&[path])?.list(path)?;
+    let rows = args.site.to_read(&[path], Detail::Listing)?.list(path)?;
 
     let mut text = Vec::new();
     if args.json {

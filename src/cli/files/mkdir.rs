@@ -2,6 +2,7 @@
 
 use super::each_path::EachPath;
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,7 +28,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    args.each.run(&args.paths, None, |files, path| {
+    args.each.run(&args.paths, &[], Detail::Entry, |files, path| {
         files.create_directory(path, args.parents).map_err(Error::file("create", path))
     })
 }

@@ -2,6 +2,7 @@
 
 use super::each_path::EachPath;
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -38,7 +39,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let dest = args.each.site.resolve(&args.dest)?;
     let names_directory =
         args.sources.len() > 1 || args.dest.as_os_str().as_bytes().ends_with(b"/");
-    args.each.run(&args.sources, Some(&dest), |files, old| {
+
+    let inside = args.sources.iter().filter_map(|old| Some(dest.join(old.file_name()?)));
+    let new_paths = Vec::from_iter(inside.chain([dest.clone()]));
+    args.each.run(&args.sources, &new_paths, Detail::Entry, |files, old| {
         let moves_into =
             (files.is_directory(&dest) || names_directory) && !args.no_target_directory;
         let name = old.file_name().filter(|_| moves_into);

@@ -3,6 +3,7 @@
 use super::check;
 use crate::cli::access::TargetArgs;
 use crate::cli::{at, print_error};
+use crate::client::Detail;
 use crate::error::Error;
 use crate::limits::FILE_BYTES_MAX;
 use crate::procfs::producers::Producers;
@@ -60,8 +61,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         check::run_on_copy(script, path.file_name().unwrap_or("file".as_ref()), &content)?;
     }
 
-    let files = args.site.to_change(&[path])?;
-    let old = (args.if_changed || content.is_empty()).then(|| files.contents(path)).flatten();
+    let compares = args.if_changed || content.is_empty();
+    let files =
+        args.site.to_change(&[path], if compares { Detail::Whole } else { Detail::Entry })?;
+    let old = compares.then(|| files.contents(path)).flatten();
     if args.if_changed && old.as_ref() == Some(&content) {
         return Ok(ExitCode::SUCCESS);
     }

@@ -2,6 +2,7 @@
 
 use super::each_path::EachPath;
 use crate::cli::at;
+use crate::client::Detail;
 use crate::error::Error;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::ErrorKind;
@@ -10,7 +11,8 @@ use std::process::ExitCode;
 
 /// Remove files and empty directories, also without a mount.
 ///
-/// A symbolic link is removed, not followed. The root of the tree cannot be named.
+/// A symbolic link is removed, not followed. The root of the tree cannot be named. With
+/// --recursive, a directory of up to 20,000 entries normally goes in one change.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Example:
@@ -31,7 +33,8 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
-    args.each.run(&args.paths, None, |files, path| {
+    let detail = if args.recursive { Detail::Names } else { Detail::Entry };
+    args.each.run(&args.paths, &[], detail, |files, path| {
         let style = ProgressStyle::with_template("{spinner} {pos} removed");
         let bar = ProgressBar::no_length().with_style(style.expect("the template is well-formed"));
         match files.remove(path, args.recursive, &|| bar.inc(1)) {

@@ -8,6 +8,7 @@ use crate::cli::jobs::lock;
 use crate::cli::jobs::runner::exit_code::{BUSY, UNAVAILABLE};
 use crate::cli::print_error;
 use crate::cli::time_limit::TimeLimit;
+use crate::client::Detail;
 use crate::error::Error;
 use crate::node::CLAIMED;
 use std::ffi::{OsStr, OsString};
@@ -77,7 +78,8 @@ fn wait(mut args: Args) -> Result<u8, Error> {
 
     args.try_lookups(limit, || args.site.resolve(&args.path).ok());
     args.path = limit.enforce(&give_up, || args.site.resolve(&args.path))?;
-    let mut source = limit.enforce(&give_up, || args.site.tree().watch(&args.path))?;
+    let detail = args.wanted.detail();
+    let mut source = limit.enforce(&give_up, || args.site.tree().watch_only(&args.path, detail))?;
 
     let code = wait_on(&mut *source, &args, limit, deadline)
         .unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));
@@ -165,6 +167,15 @@ impl Progress {
 type PathState = Option<EntryState>;
 
 impl Condition {
+    /// Returns how much [`Condition::holds`] reads of the path.
+    fn detail(&self) -> Detail {
+        match (&self.content, self.entries) {
+            (Some(_), _) => Detail::Whole,
+            (_, Some(_)) => Detail::Listing,
+            _ => Detail::Entry,
+        }
+    }
+
     /// Returns whether the condition holds. `resolved` is the path's target, or `None` if it does
     /// not exist. `initial` stores the first state seen, for `--changed`.
     fn holds(

@@ -114,7 +114,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 
 /// Fails if this user may not write the file. Waiting for the leadership would not change that.
 fn lock_request(args: &Args) -> Result<LockRequest, Error> {
-    let request = job_files::request(&args.site, "elect", &args.name, Ownership::Own)?;
+    let request = job_files::request(&args.site, "elect", &args.name, Ownership::Own, |_| None)?;
     request.access.check_writable(&request.paths[0])?;
     Ok(request)
 }

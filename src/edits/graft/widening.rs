@@ -3,6 +3,7 @@
 use super::shown;
 use crate::tree::graft::Readers;
 use crate::util::escape;
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -10,7 +11,7 @@ use std::fmt;
 const NAMED_MAX: usize = 10;
 
 /// A path that gets new readers. The field names are keys of the JSON output.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct Widening {
     path: String,
     /// The modes, owners or ACL, as text.

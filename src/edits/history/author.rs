@@ -1,10 +1,11 @@
 //! The author of a change, as listings and the report of an undo show it.
 
 use crate::tree::history::Actor;
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// The field names are keys of the JSON output.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct AuthorRow {
     pub host: Option<String>,
     pub uid: Option<u32>,

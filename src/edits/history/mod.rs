@@ -15,7 +15,7 @@ pub(crate) use author::AuthorRow;
 pub(crate) use changes::{Scope, file_text, unified_diff};
 pub(crate) use page::LoggedChange;
 pub(crate) use request::{Action, ChangeRow, Request, normalize};
-pub(crate) use undo::{CommandRow, Outside, Report, Undo};
+pub(crate) use undo::{CommandRow, Outside, Planning, Report, Undo};
 
 use super::graft::remarks::Remarks;
 use super::graft::{Step, Summary, current_tree, explain};

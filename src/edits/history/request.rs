@@ -3,8 +3,8 @@
 use super::access::Viewer;
 use super::author::AuthorRow;
 use super::changes::{Change, Scope};
-use super::undo::Undo;
-use super::{Output, Reach, Rewinder, When, not_found, store};
+use super::undo::{self, Planning, Prepared, Undo};
+use super::{Output, Reach, Rewinder, When, not_found, present, store};
 use crate::cluster::Cluster;
 use crate::cluster::issuer::Issuer;
 use crate::edits::graft::explain;
@@ -16,7 +16,7 @@ use std::io::{self, ErrorKind};
 
 /// A request about one path. The command and the daemon may be of different releases, so the order
 /// of fields and variants must stay.
-#[derive(Encode, Decode)]
+#[derive(Clone, Encode, Decode)]
 pub(crate) struct Request {
     /// The path from the viewer's root. Links are not followed.
     pub path: Vec<u8>,
@@ -52,6 +52,14 @@ impl Action {
             Action::Erase => false,
         }
     }
+
+    /// Returns the point to which an undo goes back, if it names one.
+    fn target(self) -> Option<When> {
+        match self {
+            Action::Undo { to, .. } | Action::ForcedUndo { to, .. } => to,
+            Action::List { .. } | Action::Erase => None,
+        }
+    }
 }
 
 impl Request {
@@ -69,24 +77,74 @@ impl Request {
                 let (now, depth) = (&cluster.frozen(), if recursive { usize::MAX } else { 1 });
                 list(cluster, &Scope { viewer, now, path, depth, wants_diff: diff }, since, emit)
             }
-            Action::Undo { to, dry_run } | Action::ForcedUndo { to, dry_run } => {
-                let force = matches!(self.action, Action::ForcedUndo { .. });
-                let issuer = Issuer::new("keepfs undo", Extent::Whole);
-                let origin = issuer.origin(viewer.caller.uid, cluster.tree().zxid());
-                Undo {
-                    cluster,
-                    viewer,
-                    origin,
-                    path,
-                    dry_run,
-                    force,
-                    allows_new_readers,
-                    seen: None,
-                    emit,
-                }
-                .run(to)
+            Action::Undo { to, .. } | Action::ForcedUndo { to, .. } => {
+                self.undo(path, cluster, viewer, allows_new_readers, emit).run(to)
             }
             Action::Erase => erase(cluster, viewer, path),
+        }
+    }
+
+    /// Opens the session of a process that has its undo planned. Fails as the undo itself would.
+    pub fn begin_undo(cluster: &dyn Cluster) -> io::Result<()> {
+        present(cluster).and_then(|_| undo::session(cluster)).map(drop)
+    }
+
+    /// Plans an undo for the host with this certificate, and sends that as [`Planning`] messages.
+    pub fn plan_undo(
+        &self,
+        cluster: &dyn Cluster,
+        viewer: &Viewer<'_>,
+        certificate: u64,
+        send: &dyn Fn(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let path = &normalize(&self.path)?;
+        let emit = &|output| match output {
+            Output::Progress(zxid) => send(&Planning::Reached(zxid).to_bytes()),
+            _ => Ok(()),
+        };
+        let undo = self.undo(path, cluster, viewer, false, emit);
+
+        let now = &undo.present(self.action.target())?;
+        let session = now.any_session_of(certificate);
+        let session = session.ok_or_else(|| io::Error::other("this host has lost its session"))?;
+        let prepared = undo.prepare(self.action.target(), now, session)?;
+        send(&Planning::Done(prepared.into()).to_bytes())
+    }
+
+    /// Commits what [`Request::plan_undo`] has planned.
+    pub fn commit_undo(
+        &self,
+        prepared: Prepared,
+        cluster: &dyn Cluster,
+        viewer: &Viewer<'_>,
+        allows_new_readers: bool,
+        emit: &dyn Fn(Output) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let path = &normalize(&self.path)?;
+        let session = undo::session(cluster)?;
+        let undo = self.undo(path, cluster, viewer, allows_new_readers, emit);
+        undo.commit(prepared, &cluster.frozen(), session)
+    }
+
+    fn undo<'a>(
+        &self,
+        path: &'a [u8],
+        cluster: &'a dyn Cluster,
+        viewer: &'a Viewer<'a>,
+        allows_new_readers: bool,
+        emit: &'a dyn Fn(Output) -> io::Result<()>,
+    ) -> Undo<'a> {
+        let issuer = Issuer::new("keepfs undo", Extent::Whole);
+        Undo {
+            cluster,
+            viewer,
+            origin: issuer.origin(viewer.caller.uid, cluster.tree().zxid()),
+            path,
+            dry_run: self.action.is_read_only(),
+            force: matches!(self.action, Action::ForcedUndo { .. }),
+            allows_new_readers,
+            seen: None,
+            emit,
         }
     }
 }

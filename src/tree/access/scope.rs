@@ -45,6 +45,13 @@ impl Tree {
         self.scoped_token_of_session(session).is_none_or(|token| self.token_may_read(token, ino))
     }
 
+    /// Returns a session of the host with this certificate. All have the same scope, and pass the
+    /// same fences.
+    pub(crate) fn any_session_of(&self, certificate: u64) -> Option<SessionId> {
+        let mut sessions = self.sessions.iter();
+        Some(sessions.find(|it| observer_certificate(&it.1.state.client) == Some(certificate))?.0)
+    }
+
     fn session_subtrees(&self, session: SessionId) -> Option<&Subtrees> {
         self.token_subtrees(self.scoped_token_of_session(session)?)
     }

@@ -9,6 +9,7 @@ use crate::limits::DEPTH_MAX;
 use crate::tree::txn::Txn;
 use crate::tree::znodes::Lifetime;
 use crate::tree::{Attributes, Ino, Refusal, SessionId, Tree, UNREVIEWED};
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ pub(crate) enum Extra {
     Remove,
 }
 
+#[derive(Encode, Decode)]
 pub(crate) struct PlannedEdit {
     pub edit: Edit,
     /// `None` if another edit already reports the path.

@@ -3,9 +3,10 @@
 use super::caller::{READ, SEARCH};
 use crate::tree::znodes::{AclList, Credentials, Permissions};
 use crate::tree::{Attributes, Ino, Kind, Tree};
+use bincode::{Decode, Encode};
 
 /// All that decides who may read an inode, apart from the directories above it.
-#[derive(Clone)]
+#[derive(Clone, Encode, Decode)]
 pub(crate) struct Readers {
     pub kind: Kind,
     pub mode: u32,

@@ -106,13 +106,6 @@ impl Subtrees {
             Reach::Outside
         }
     }
-
-    /// Returns what is in both.
-    pub fn intersection(&self, other: &Subtrees) -> Subtrees {
-        let own = self.paths().filter(|path| other.reach(path.as_bytes()) == Reach::Inside);
-        let others = other.paths().filter(|path| self.reach(path.as_bytes()) == Reach::Inside);
-        Subtrees::new(own.chain(others))
-    }
 }
 
 /// Returns whether the paths are within the limits on their number and length.

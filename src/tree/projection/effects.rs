@@ -2,7 +2,7 @@
 
 use super::paths::{Path, join};
 use super::writer::are_equal_ancestors;
-use crate::tree::inode::Inode;
+use crate::tree::inode::{Body, Inode};
 use crate::tree::locks::EarlierQueues;
 use crate::tree::ops::orphan::Orphan;
 use crate::tree::tracked::Earlier;
@@ -116,6 +116,12 @@ impl Effects {
 
     pub fn is_directory(&self, ino: Ino) -> bool {
         self.touched.get(&ino).is_some_and(|touched| touched.is_directory)
+    }
+
+    /// Returns whether an inode is a symbolic link, or was one until the entry freed it.
+    pub fn is_link(&self, tree: &Tree, ino: Ino) -> bool {
+        let inode = tree.inodes.get(ino).or_else(|| self.inodes.get(&ino)?.as_ref());
+        inode.is_some_and(|it| matches!(it.body, Body::Symlink(_)))
     }
 
     /// Returns whether the entry has created the inode.

@@ -29,10 +29,12 @@ pub(crate) struct Image {
 
 enum Step {
     Start,
-    /// Writes the entries after a cookie, in a directory that the host reads.
+    /// Writes the entries after a cookie, in a directory that the host reads or gets a listing of.
     List {
         directory: Ino,
         after: Cookie,
+        /// Its path, if the host gets only its outline.
+        outlined: Option<Path>,
     },
     /// Writes the entries that lead from an ancestor to the subtrees.
     Descend {
@@ -114,7 +116,9 @@ impl Image {
     fn take_step(&mut self, tree: &Tree, step: Step) {
         match step {
             Step::Start => self.start(tree),
-            Step::List { directory, after } => self.list(tree, directory, after),
+            Step::List { directory, after, outlined } => {
+                self.list(tree, directory, after, outlined)
+            }
             Step::Descend { directory, path } => self.descend(tree, directory, &path),
             Step::Locks { ino } => self.put_locks(tree, ino),
             Step::Kept { session } => self.writer.put_kept(tree, session),
@@ -155,44 +159,73 @@ impl Image {
     /// Writes the inode at `path`, if the host gets it, and plans what it contains.
     fn visit(&mut self, tree: &Tree, ino: Ino, path: &[u8]) -> Option<Sight> {
         let inode = tree.inodes.get(ino)?;
-        match self.viewer.subtrees.reach_of(&[path], inode.is_directory()) {
-            Reach::Outside => None,
-            Reach::Inside => Some(self.visit_inside(tree, ino, inode)),
-            Reach::Above => {
-                self.writer.put_whole(tree, ino, inode, Sight::Ancestor);
-                self.steps.push(Step::Descend { directory: ino, path: path.into() });
-                Some(Sight::Ancestor)
-            }
+        let Viewer { subtrees, .. } = &self.viewer;
+        if subtrees.reach_of(&[path], inode.is_directory()) == Reach::Outside {
+            return None;
         }
+
+        let paths = if has_one_name(inode) { vec![path.into()] } else { tree.paths_of(ino) };
+        let sight = self.sight(&paths, inode);
+        if matches!(sight, Sight::Full { .. }) {
+            return Some(self.visit_inside(tree, ino, inode));
+        }
+
+        if inode.is_directory() {
+            self.steps.push(match subtrees.outlines_entries(path) {
+                true => Step::List { directory: ino, after: 0, outlined: Some(path.into()) },
+                false => Step::Descend { directory: ino, path: path.into() },
+            });
+        }
+        self.writer.put_whole(tree, ino, inode, sight);
+        Some(sight)
+    }
+
+    fn sight(&self, paths: &[Path], inode: &Inode) -> Sight {
+        let sight =
+            Sight::of(&self.viewer.subtrees, self.viewer.allowed(), paths, inode.is_directory());
+        sight.expect("the host gets one of its paths")
     }
 
     fn visit_inside(&mut self, tree: &Tree, ino: Ino, inode: &Inode) -> Sight {
-        let sight = match inode.is_directory() || inode.links <= 1 {
+        let sight = match has_one_name(inode) {
             true => Sight::Full { paths: 1 },
-            false => Sight::of(&self.viewer.subtrees, &tree.paths_of(ino), false).expect("a path"),
+            false => self.sight(&tree.paths_of(ino), inode),
         };
         self.writer.put_whole(tree, ino, inode, sight);
 
         if inode.is_directory() {
-            self.steps.extend([Step::Locks { ino }, Step::List { directory: ino, after: 0 }]);
+            let list = Step::List { directory: ino, after: 0, outlined: None };
+            self.steps.extend([Step::Locks { ino }, list]);
         } else {
             self.put_locks(tree, ino);
         }
         sight
     }
 
-    fn list(&mut self, tree: &Tree, directory: Ino, after: Cookie) {
+    fn list(&mut self, tree: &Tree, directory: Ino, after: Cookie, outlined: Option<Path>) {
         let listed = tree.inodes.get(directory).and_then(Inode::directory).expect("a directory");
 
         for (cookie, entry) in listed.entries.after(after) {
             let inode = tree.inodes.get(entry.ino).expect("an entry has an inode");
             let pauses = inode.is_directory() || self.is_piece_full();
             if pauses {
-                self.steps.push(Step::List { directory, after: cookie });
+                self.steps.push(Step::List {
+                    directory,
+                    after: cookie,
+                    outlined: outlined.clone(),
+                });
             }
 
-            let sight = self.visit_inside(tree, entry.ino, inode);
-            self.writer.put_entry(tree, directory, cookie, sight);
+            let sight = match &outlined {
+                None => Some(self.visit_inside(tree, entry.ino, inode)),
+                Some(path) => self.visit(tree, entry.ino, &join(path, entry.name.as_bytes())),
+            };
+            self.writer.put_entry(
+                tree,
+                directory,
+                cookie,
+                sight.expect("the host gets each entry"),
+            );
             if pauses {
                 return;
             }
@@ -232,6 +265,10 @@ impl Image {
     fn is_piece_full(&self) -> bool {
         self.writer.bytes.len() - self.sent >= PIECE_BYTES
     }
+}
+
+fn has_one_name(inode: &Inode) -> bool {
+    inode.is_directory() || inode.links <= 1
 }
 
 impl Iterator for Image {

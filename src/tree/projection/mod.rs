@@ -15,16 +15,19 @@
 //! * The host's own sessions, proposals and jobs, and the names of the sessions that hold its
 //!   locks or own its entries.
 //!
+//! A process can ask for less (`viewer`), down to the attributes of single inodes (`outline`).
+//!
 //! On a replica, [`Viewers`] finds the hosts that an entry concerns. No other host costs anything.
 //!
-//! Other observers stay with the log, which relays can carry. `undo` and `tree restore` with
-//! `--cluster` fetch all that they may read, because they first try their plan on a copy, against
-//! limits, quotas and fences anywhere in the tree.
+//! Other observers stay with the log, which relays can carry. `tree restore` with `--cluster`
+//! fetches all that it may read, because it first tries its plan on a copy, against limits, quotas
+//! and fences anywhere in the tree.
 
 mod delta;
 mod effects;
 mod image;
 mod job_news;
+mod outline;
 mod patch;
 mod paths;
 mod receive;
@@ -37,9 +40,10 @@ mod writer;
 
 pub(crate) use delta::{DeltaWriter, KnownBlocks};
 pub(crate) use image::Image;
+pub(crate) use outline::Detail;
 pub(crate) use receive::{ImageProgress, ImageReader, Patched, Proposed};
 pub(crate) use record::{Piece, PieceKind};
-pub(crate) use viewer::{Viewer, Wanted};
+pub(crate) use viewer::{Viewer, WANTED_PATHS_MAX, Wanted};
 pub(crate) use viewers::{Feed, Viewers};
 
 use super::{Ino, READ_SCOPE_LEVEL, Reach, Subtrees, Tree};

@@ -5,6 +5,7 @@
 
 use super::effects::{Effects, NameChange};
 use super::job_news::JobNews;
+use super::paths::Path;
 use super::record::{Form, Head, Piece, PieceKind, Record};
 use super::writer::{RecordWriter, Sight};
 use crate::limits::PEER_FRAME_BYTES_MAX;
@@ -33,12 +34,15 @@ pub(super) struct AppliedEntry<'a> {
 }
 
 /// The hosts that get the same patch.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Audience {
     /// Those of their subtrees that the entry concerns.
     pub subtrees: Subtrees,
     /// Set for a single host, if the entry concerns one of its sessions.
     pub certificate: Option<u64>,
+    /// What they may read, if they get less.
+    pub allowed: Option<Subtrees>,
+    /// Whether it is the process that has proposed the entry, and gets less than it may read.
+    pub is_narrowed_proposer: bool,
 }
 
 /// No patch can express the entry.
@@ -93,7 +97,11 @@ impl PatchWriter<'_> {
     /// Returns how much the hosts get of an inode that the entry has touched.
     fn sight(&self, ino: Ino) -> Option<Sight> {
         let touched = self.entry.effects.touched.get(&ino)?;
-        Sight::of(&self.audience.subtrees, &touched.paths, touched.is_directory)
+        self.sight_at(&touched.paths, touched.is_directory)
+    }
+
+    fn sight_at(&self, paths: &[Path], is_directory: bool) -> Option<Sight> {
+        Sight::of(&self.audience.subtrees, self.audience.allowed.as_ref(), paths, is_directory)
     }
 
     /// Returns the reach of a name that has changed, if it refers to `ino`.
@@ -176,7 +184,8 @@ impl PatchWriter<'_> {
                 continue;
             };
 
-            if arrived.contains(&ino) || effects.is_new(ino) {
+            let is_outline = matches!(sight, Sight::Outline { .. });
+            if is_outline || arrived.contains(&ino) || effects.is_new(ino) {
                 self.writer.put_whole(tree, ino, inode, sight);
             } else if sight != Sight::Ancestor || touched.differs_as_ancestor {
                 self.put_changed(ino, inode, sight);
@@ -223,7 +232,7 @@ impl PatchWriter<'_> {
             {
                 places.extend(tree.names_of(ino).into_iter().filter(|(parent, name)| {
                     let path = tree.entry_path(*parent, name);
-                    self.audience.subtrees.reach_of(path.as_slice(), false) == Reach::Inside
+                    self.audience.subtrees.reach_of(path.as_slice(), false) != Reach::Outside
                 }));
             }
         }
@@ -239,7 +248,7 @@ impl PatchWriter<'_> {
 
             let path = Vec::from_iter(tree.entry_path(parent, name));
             let is_directory = tree.parent(ino).is_some();
-            if let Some(sight) = Sight::of(&self.audience.subtrees, &path, is_directory) {
+            if let Some(sight) = self.sight_at(&path, is_directory) {
                 self.writer.put_entry(tree, parent, cookie, sight);
             }
         }
@@ -250,7 +259,7 @@ impl PatchWriter<'_> {
 
         for &ino in &self.written {
             let delta = match self.sight(ino) {
-                Some(Sight::Ancestor) => None,
+                Some(Sight::Ancestor | Sight::Outline { .. }) => None,
                 _ if arrived.contains(&ino) => tree.locks.whole_delta(ino),
                 _ => tree.locks.delta_since(&effects.queues, ino),
             };
@@ -309,11 +318,16 @@ impl PatchWriter<'_> {
 
     fn put_changes(&mut self) {
         let listings = BTreeSet::from_iter(self.names.iter().map(|change| change.parent));
-        for change in &self.entry.outcome.changes {
-            if let Some(change) = self.seen_change(change, &listings) {
-                self.writer.put(Record::Change(change));
-            }
+        let changes = &self.entry.outcome.changes;
+        let mut seen =
+            Vec::from_iter(changes.iter().filter_map(|it| self.seen_change(it, &listings)));
+
+        // The proposer waits until all mounts show its change only if it sees one itself.
+        let shows = |changes: &[Change]| changes.iter().any(Change::shows);
+        if self.audience.is_narrowed_proposer && shows(changes) && !shows(&seen) {
+            seen.push(Change::Attributes { ino: Ino::ROOT });
         }
+        seen.into_iter().for_each(|change| self.writer.put(Record::Change(change)));
 
         for ino in std::mem::take(&mut self.gone) {
             // The kernel must not serve the pages of a file that lives on outside.

@@ -10,11 +10,13 @@ pub(super) fn join(directory: &[u8], name: &[u8]) -> Path {
 }
 
 impl Subtrees {
-    /// Returns the reach of an inode with these paths. Only a directory can lead to a subtree.
+    /// Returns the reach of an inode with these paths. Only a directory can lead to a subtree, but
+    /// any inode in outline counts as above one.
     pub(super) fn reach_of(&self, paths: &[impl AsRef<[u8]>], is_directory: bool) -> Reach {
         match paths.iter().map(|path| self.reach(path.as_ref())).max() {
             Some(Reach::Inside) => Reach::Inside,
             Some(Reach::Above) if is_directory => Reach::Above,
+            _ if paths.iter().any(|path| self.outlines(path.as_ref())) => Reach::Above,
             _ => Reach::Outside,
         }
     }

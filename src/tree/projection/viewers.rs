@@ -3,13 +3,14 @@
 use super::effects::{Effects, NameChange, Topic};
 use super::image::Image;
 use super::job_news::WaitingJobs;
+use super::outline::{MARK, levels_below};
 use super::patch::{AppliedEntry, Audience, NeedsImage};
 use super::paths::join;
 use super::record::Head;
 use super::viewer::Viewer;
 use crate::tree::access::observer_certificate;
 use crate::tree::znodes::projection::{Recipients, SentAbsences};
-use crate::tree::{Change, Command, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
+use crate::tree::{Change, Command, Name, Outcome, Proposal, SessionId, Subtrees, Tree, Zxid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
@@ -198,15 +199,14 @@ impl<Id: Copy + Ord> Viewers<Id> {
 
     /// Returns the hosts that need more subtrees after an entry, widened.
     fn widened_by(&self, entry: AppliedEntry<'_>) -> BTreeMap<Id, Viewer> {
-        let AppliedEntry { tree, effects, outcome, proposal, proposer, .. } = entry;
-        let may_bring_link =
-            |ino| effects.had_entries(tree, ino) || tree.symlink_target(ino).is_ok();
-        let may_take_lock =
-            |ino| effects.had_entries(tree, ino) || tree.locks.holder(ino).is_some();
+        let AppliedEntry { tree, effects, outcome, proposer, .. } = entry;
+        let may_hold_link = |ino| effects.had_entries(tree, ino) || effects.is_link(tree, ino);
+        let is_locked = |ino| tree.locks.holder(ino).is_some();
 
         let mut ids: BTreeSet<Id> = BTreeSet::new();
         for change in outcome.changes.iter().filter_map(NameChange::of) {
-            if (change.new.is_some_and(may_bring_link) || change.old.is_some_and(may_take_lock))
+            let changes_way = change.old.into_iter().chain(change.new).any(may_hold_link);
+            if (changes_way || change.old.is_some_and(is_locked))
                 && let Some(path) = effects.path_of(change.parent, change.name)
             {
                 let paths = self.paths_about(&Topic { path, concerns_below: true });
@@ -217,7 +217,7 @@ impl<Id: Copy + Ord> Viewers<Id> {
         // A file can move while the request for its lock is on the way.
         if effects.queues.inodes().next().is_some()
             && let Some(of_host) = proposer.and_then(|it| self.by_certificate.get(&it))
-            && let Some((_, client)) = tree.client_of(proposal.session)
+            && let Some(client) = proposing_client(entry)
         {
             ids.extend(of_host.iter().filter(|id| self.all[*id].is_narrowed_by(client)));
         }
@@ -253,13 +253,21 @@ impl<Id: Copy + Ord> Viewers<Id> {
             }
         }
 
+        let client = proposing_client(entry);
         let mut groups: BTreeMap<_, Vec<Id>> = BTreeMap::new();
         for (id, Concern { paths, certificate }) in concerns {
-            groups.entry((paths, certificate)).or_default().push(id);
+            let viewer = &self.all[&id];
+            let has_proposed = client.is_some_and(|it| viewer.is_narrowed_by(it));
+            groups
+                .entry((paths, certificate, viewer.allowed(), has_proposed))
+                .or_default()
+                .push(id);
         }
-        let groups = groups.into_iter().map(|((paths, certificate), ids)| {
+        let groups = groups.into_iter().map(|(key, ids)| {
+            let (paths, certificate, allowed, is_narrowed_proposer) = key;
             let subtrees = Subtrees::new(paths.into_iter().map(String::from_utf8_lossy));
-            (Audience { subtrees, certificate }, ids)
+            let allowed = allowed.cloned();
+            (Audience { subtrees, certificate, allowed, is_narrowed_proposer }, ids)
         });
         groups.collect()
     }
@@ -268,16 +276,28 @@ impl<Id: Copy + Ord> Viewers<Id> {
     fn paths_about<'a>(&'a self, topic: &Topic) -> Vec<&'a [u8]> {
         let Topic { path, concerns_below } = topic;
         let ends = (0..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
-        let above = ends.filter_map(|end| self.by_path.get_key_value(&path[..end]));
-        let mut paths = Vec::from_iter(above.map(|(top, _)| top.as_slice()));
 
+        let mut paths = Vec::new();
+        for above in ends.map(|end| &path[..end]) {
+            paths.extend(self.by_path.get_key_value(above).map(|(top, _)| top.as_slice()));
+
+            let marks = self.paths_with_prefix([above, MARK.as_bytes()].concat());
+            paths.extend(marks.filter(|mark| levels_below(mark, path).is_some()));
+        }
         if *concerns_below {
-            let prefix = join(path, b"");
-            let later = self.by_path.range(prefix.clone()..).map(|(top, _)| top.as_slice());
-            paths.extend(later.take_while(|top| top.starts_with(&prefix)));
+            paths.extend(self.paths_with_prefix(join(path, b"")));
         }
         paths
     }
+
+    fn paths_with_prefix(&self, prefix: Vec<u8>) -> impl Iterator<Item = &[u8]> {
+        let later = self.by_path.range(prefix.clone()..).map(|(top, _)| top.as_slice());
+        later.take_while(move |top| top.starts_with(&prefix))
+    }
+}
+
+fn proposing_client(entry: AppliedEntry<'_>) -> Option<&Name> {
+    Some(entry.tree.client_of(entry.proposal.session)?.1)
 }
 
 /// Returns the certificates of the sessions that an entry concerns.

@@ -1,5 +1,6 @@
 //! Writes parts of a tree as records, without what the host may not know.
 
+use super::outline;
 use super::paths::Path;
 use super::record::{Form, Record};
 use crate::tree::inode::directory::{Directory, DirectoryState};
@@ -30,24 +31,40 @@ pub(super) struct RecordWriter {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Sight {
     Ancestor,
-    /// All of it, under this many paths.
+    /// Its attributes, with at most this many links.
+    Outline {
+        paths: u32,
+    },
+    /// All of it, with at most this many links.
     Full {
         paths: u32,
     },
 }
 
 impl Sight {
-    pub fn of(subtrees: &Subtrees, paths: &[Path], is_directory: bool) -> Option<Sight> {
-        let inside = paths.iter().filter(|path| subtrees.reach(path) == Reach::Inside);
+    /// `allowed` is what a narrowed viewer may read. All names there count as links.
+    pub fn of(
+        subtrees: &Subtrees,
+        allowed: Option<&Subtrees>,
+        paths: &[Path],
+        is_directory: bool,
+    ) -> Option<Sight> {
+        let readable = allowed.unwrap_or(subtrees);
+        let count = paths.iter().filter(|path| readable.reach(path) == Reach::Inside).count();
+        let is_outlined = || paths.iter().any(|path| subtrees.outlines(path));
+
         match subtrees.reach_of(paths, is_directory) {
             Reach::Outside => None,
+            Reach::Above if is_outlined() => Some(Sight::Outline { paths: count as u32 }),
             Reach::Above => Some(Sight::Ancestor),
-            Reach::Inside => Some(Sight::Full { paths: inside.count() as u32 }),
+            Reach::Inside => Some(Sight::Full { paths: count as u32 }),
         }
     }
 
     fn show(self, inode: &Inode) -> Inode {
-        let Sight::Full { paths } = self else { return as_ancestor(inode) };
+        let (Sight::Outline { paths } | Sight::Full { paths }) = self else {
+            return as_ancestor(inode);
+        };
 
         let mut shown = match inode.directory() {
             Some(_) => inode.before_image(),
@@ -58,6 +75,9 @@ impl Sight {
                 ext.sealed.take_if(|secret| !secret.is_empty());
                 ext.claimed.iter_mut().for_each(|origin| origin.1 = Name::default());
             });
+        }
+        if matches!(self, Sight::Outline { .. }) {
+            outline::reduce(&mut shown, inode);
         }
         shown
     }
@@ -147,7 +167,7 @@ impl RecordWriter {
     pub fn put_znode(&mut self, tree: &Tree, ino: Ino, sight: Sight) {
         let znode = tree.znodes.nodes.get(ino).map(|znode| match sight {
             Sight::Ancestor => znode.as_ancestor(),
-            Sight::Full { .. } => znode.clone(),
+            Sight::Outline { .. } | Sight::Full { .. } => znode.clone(),
         });
         self.put(Record::Znodes(ZnodeUpdate::Node(ino, znode)));
     }
@@ -159,7 +179,7 @@ impl RecordWriter {
         }
     }
 
-    /// Writes a directory's entry, which must exist. Only an inode in full sight shows its owner.
+    /// Writes a directory's entry, which must exist. An ancestor does not show its owner.
     pub fn put_entry(&mut self, tree: &Tree, directory: Ino, cookie: Cookie, sight: Sight) {
         let listed = tree.inodes.get(directory).and_then(Inode::directory).expect("a directory");
         let entry = listed.entries.get(cookie).expect("an entry");

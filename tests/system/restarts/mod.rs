@@ -72,6 +72,20 @@ fn a_host_works_in_its_subtrees_and_gets_no_others() {
     run_on(&["observer"], "subtrees", &String::new);
 }
 
+#[test]
+fn a_command_without_a_mount_fetches_only_the_way_to_its_paths() {
+    run_on(&["observer"], "fetches", &String::new);
+}
+
+/// U4.
+#[test]
+fn a_replica_of_0_1_9_serves_the_commands_that_ask_for_less() {
+    if Release::V0_1_9.is_built() {
+        let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
+        run_on(&["observer"], "fetches", &release);
+    }
+}
+
 /// P8.
 #[test]
 fn zookeeper_clients_get_only_the_subtrees_of_their_host() {

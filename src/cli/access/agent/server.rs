@@ -5,7 +5,7 @@ use crate::cli::access::job_access::queue_of;
 use crate::cli::access::{
     Attribute, FileAccess, RemoteTree, SHARED_DIRECTORY_MODE, Stat, TargetArgs,
 };
-use crate::client::{Entry, Files, LockRequest, Locks, Target};
+use crate::client::{Detail, Entry, Files, LockRequest, Locks, Target};
 use crate::cluster::jobs::{self, HeldLock, Predecessor, REGISTRY, Record};
 use crate::error::{Error, errno_of};
 use crate::mount::LockStatus;
@@ -32,7 +32,7 @@ const REGISTRATION_OWNER_OFFSET: u64 = 1 << 32;
 pub struct Args {
     #[command(flatten)]
     site: TargetArgs,
-    /// What the job locks.
+    /// What the job locks or reads.
     paths: Vec<PathBuf>,
 }
 
@@ -45,10 +45,10 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
         Err(errno) => return Err(Error::Other(format!("cannot start an agent: {errno}"))),
     }
 
-    // The replica follows a symbolic link that appears on a path that was named to it.
     let locked = Vec::from_iter(args.paths.iter().map(PathBuf::as_path));
-    let named = [&locked[..], &[Path::new(jobs::REGISTRY_PATH)]].concat();
-    let remote = RemoteTree::to_change(&args.site, &locked, &named).map_err(AgentError::from);
+    let registry = [Path::new(jobs::REGISTRY_PATH)];
+    let remote = RemoteTree::to_change(&args.site, &locked, Detail::Whole, &registry)
+        .map_err(AgentError::from);
     // A service manager signals every process, and the job needs its lock while it stops.
     crate::daemon::signals::ignore_stops_and_reloads();
     let server = remote.clone().and_then(|remote| {

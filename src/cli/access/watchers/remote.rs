@@ -2,8 +2,9 @@
 
 use super::{Place, RECORD_MODE, RecordFile, WatcherAccess};
 use crate::admin::find_mount::destination;
+use crate::cli::access::needs::Needs;
 use crate::cli::access::{RemoteTree, TargetArgs};
-use crate::client::failed;
+use crate::client::{Detail, failed};
 use crate::cluster::watchers::{self, DIRECTORY, RECORD_XATTR, Watcher};
 use crate::error::Error;
 use crate::observer::ObserverKind;
@@ -37,7 +38,8 @@ impl RemoteRecord {
 
     /// Does not read the umask: that changes it for a moment, and the command may start then.
     fn connect(&self, path: &Path) -> io::Result<RemoteTree> {
-        RemoteTree::with_umask(&self.site, ObserverKind::Process, &[path], 0)
+        let needs = Needs::of([path], Detail::Whole);
+        RemoteTree::with_umask(&self.site, ObserverKind::Process, &needs, 0)
             .map_err(io::Error::other)
     }
 
@@ -80,7 +82,7 @@ impl RecordFile for RemoteRecord {
 
 /// Fetches the whole tree, because the watchers of a path may also watch what is around it.
 pub(super) fn connect(site: &TargetArgs) -> Result<RemoteTree, Error> {
-    RemoteTree::connect(site, ObserverKind::Reader, &[ROOT])
+    RemoteTree::connect(site, ObserverKind::Reader, &Needs::whole_tree())
 }
 
 impl WatcherAccess for RemoteTree {

@@ -130,7 +130,13 @@ fn attempt(
     signals: InheritedSignals,
     zone: TimeZone,
 ) -> Result<JobOutcome, Error> {
-    let mut request = job_files::request(&args.site, "once", &args.name, Ownership::OwnOrUsers)?;
+    let mut request = job_files::request(
+        &args.site,
+        "once",
+        &args.name,
+        Ownership::OwnOrUsers,
+        users::also_read,
+    )?;
     check_directory_role(&request.paths[0], &*request.access)?;
 
     let files = JobFiles::of(request.paths[0].clone(), &*request.access);

@@ -28,6 +28,14 @@ pub fn is_interactive() -> bool {
     std::env::var_os("SUDO_UID").is_some() || File::open("/dev/tty").is_ok()
 }
 
+/// Returns the path at or below which [`JobFiles`] looks for files beside the main one.
+pub fn also_read(path: &Path) -> Option<PathBuf> {
+    match geteuid().as_raw() {
+        0 => path.parent().filter(|_| is_interactive()).map(Path::to_owned),
+        uid => Some(user_path(path, uid)),
+    }
+}
+
 impl<'a> JobFiles<'a> {
     /// Chooses the files for the current user, given the job's main file at `path`.
     pub fn of(path: PathBuf, access: &'a dyn JobAccess) -> JobFiles<'a> {

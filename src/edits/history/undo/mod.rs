@@ -3,15 +3,18 @@
 //! An undo reads one copy of the present throughout. It finds the last command ([`search`],
 //! [`grouping`]) and plans the edits that revert it ([`planning`]). It drops those that would harm
 //! somebody else ([`sparing`]), and commits the rest with guards, which the state machine checks.
+//! A replica can do the planning for a process that lacks the tree ([`prepared`]).
 
 mod grouping;
 mod paths;
 mod planning;
+mod prepared;
 mod readers;
 mod report;
 mod search;
 mod sparing;
 
+pub(crate) use prepared::{Planning, Prepared};
 pub(crate) use report::{CommandRow, Outside, Report};
 
 use super::access::Viewer;
@@ -19,7 +22,7 @@ use super::changes::Scope;
 use super::{Output, Rewinder, When, not_found, present, present_after, store};
 use crate::cluster::Cluster;
 use crate::edits::graft::widening::Widening;
-use crate::edits::graft::{self, Commit, GraftError, Step, Stop, Summary, explain, publish, shown};
+use crate::edits::graft::{self, Commit, GraftError, Step, Stop, Summary, explain, shown};
 use crate::tree::graft::{PlanError, PlannedEdit};
 use crate::tree::history::Origin;
 use crate::tree::{SessionId, Tree, Zxid};
@@ -65,13 +68,26 @@ impl Undo<'_> {
     /// Restores the path as it was at `to`, or reverts its last command. If that leaves any path
     /// alone, it fails after [`Output::Undone`].
     pub fn run(&self, to: Option<When>) -> io::Result<()> {
+        let now = &self.present(to)?;
+        let session = session(self.cluster)?;
+        self.commit(self.prepare(to, now, session)?, now, session)
+    }
+
+    /// Returns a copy of the tree from which to look back at `to`.
+    pub fn present(&self, to: Option<When>) -> io::Result<Tree> {
         if let Some(when) = to {
             present_after(self.cluster, when)?;
         }
-        let now = &present(self.cluster)?;
-        let session = graft::session(self.cluster).map_err(|failure| {
-            io::Error::other(format!("{}; nothing was changed", explain(failure)))
-        })?;
+        present(self.cluster)
+    }
+
+    /// Plans the edits that `session` may propose, and changes nothing.
+    pub fn prepare(
+        &self,
+        to: Option<When>,
+        now: &Tree,
+        session: SessionId,
+    ) -> io::Result<Prepared> {
         let root = self.viewer.tree_path(now, b"");
         let root = root.ok_or_else(|| not_found("the mounted directory is gone"))?;
 
@@ -86,14 +102,17 @@ impl Undo<'_> {
             None => search.revert_last_command()?,
         };
         search.check_shown_permissions(&plan)?;
-        self.commit(&search, plan, report)
+        Ok(Prepared { plan, report })
     }
 
-    fn commit(&self, search: &Search<'_>, plan: Plan, mut report: Report) -> io::Result<()> {
+    /// `now` must have what the plan [needs](Prepared::needs).
+    pub fn commit(&self, prepared: Prepared, now: &Tree, session: SessionId) -> io::Result<()> {
+        let reverts_publication = prepared.reverts_publication();
+        let Prepared { plan, mut report } = prepared;
         let Plan { to, edits, mut sparing, widenings } = plan;
         let mut commit = Commit {
             cluster: self.cluster,
-            session: search.session,
+            session,
             caller: &self.viewer.caller,
             origin: self.origin.clone(),
             source: to,
@@ -113,10 +132,8 @@ impl Undo<'_> {
         let planned = Vec::from_iter(planned.map(|planned| planned.edit.clone()));
 
         let emit_step = &mut |step: &Step| drop((self.emit)(Output::Step(step.clone())));
-        let command = report.reverted.as_ref().and_then(|it| it.author.command.as_deref());
-        if command == Some(publish::COMMAND) {
-            let begun =
-                commit.begin_in_one_step(search.now, &search.tree_path(self.path), emit_step);
+        if reverts_publication && let Some(directory) = self.viewer.tree_path(now, self.path) {
+            let begun = commit.begin_in_one_step(now, &directory, emit_step);
             begun.map_err(|error| io::Error::other(format!("{error} with --to {to}")))?;
         }
 
@@ -168,6 +185,12 @@ impl Undo<'_> {
         due.truncate(WIDENINGS_LISTED_MAX);
         Ok(due)
     }
+}
+
+/// Returns the session in which to undo, unless this host permits no undo.
+pub(super) fn session(cluster: &dyn Cluster) -> io::Result<SessionId> {
+    graft::session(cluster)
+        .map_err(|failure| io::Error::other(format!("{}; nothing was changed", explain(failure))))
 }
 
 /// Fails if the undo has left any path alone.

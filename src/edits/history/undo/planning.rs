@@ -13,6 +13,7 @@ use crate::edits::history::access::Viewer;
 use crate::tree::graft::{Action, PlannedEdit, Planner};
 use crate::tree::history::{Operation, Past};
 use crate::tree::{Tree, Zxid};
+use bincode::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 
@@ -20,6 +21,7 @@ use std::io::{self, ErrorKind};
 const OWN_POINTS_MAX: usize = 256;
 
 /// The edits of an undo.
+#[derive(Encode, Decode)]
 pub(super) struct Plan {
     /// The zxid to which it goes back.
     pub to: Zxid,

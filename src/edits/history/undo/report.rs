@@ -7,11 +7,12 @@ use crate::edits::graft::widening::Widening;
 use crate::edits::history::AuthorRow;
 use crate::tree::Zxid;
 use crate::util::escape;
+use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The field names are keys of the JSON output.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct Report {
     /// The command that was reverted. `None` for an undo to a point in time.
     pub reverted: Option<CommandRow>,
@@ -27,7 +28,7 @@ pub(crate) struct Report {
     pub new_readers: Vec<Widening>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct CommandRow {
     #[serde(flatten)]
     pub author: AuthorRow,
@@ -37,7 +38,7 @@ pub(crate) struct CommandRow {
     pub before: Zxid,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Encode, Decode)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub(crate) enum Outside {
     /// This many paths at or below `directory`.
@@ -46,14 +47,14 @@ pub(crate) enum Outside {
     Unknown,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct Left {
     pub path: String,
     pub reason: Reason,
 }
 
 /// Why an undo leaves a path alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
     Changed,

@@ -5,11 +5,12 @@ use crate::cluster::job_runs::latest_runs;
 use crate::edits::graft::ancestors;
 use crate::tree::Tree;
 use crate::tree::graft::{Action, PlannedEdit};
+use bincode::{Decode, Encode};
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The paths to leave alone, from the root of the tree.
-#[derive(Default)]
+#[derive(Default, Encode, Decode)]
 pub(super) struct Sparing {
     /// The new path of each file that the command has moved, by its old one.
     pub moves: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -18,7 +19,7 @@ pub(super) struct Sparing {
     wanted: BTreeMap<Vec<u8>, Spared>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Encode, Decode)]
 struct Spared {
     reason: Reason,
     includes_subtree: bool,

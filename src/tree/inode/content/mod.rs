@@ -38,6 +38,11 @@ impl Content {
         Content::Small(Arc::default())
     }
 
+    /// Returns contents of this size that take no memory, and read as zeros.
+    pub fn hole(size: u64) -> Content {
+        Content::Chunked(Arc::new(Chunks { size, chunks: Vec::new() }))
+    }
+
     pub fn size(&self) -> u64 {
         match self {
             Content::Small(bytes) => bytes.len() as u64,

@@ -1,6 +1,7 @@
 //! Replays random logs, and compares each host's patched tree with a new image after every entry.
 
 mod delta;
+mod outline;
 
 use super::*;
 use crate::tree::znodes::tests::fixture::{Fixture, create};
@@ -9,18 +10,27 @@ use crate::tree::*;
 
 const SECRET: &str = "top-secret";
 const CERTIFICATE: u64 = 0xabc;
-/// What the hosts read. The first host also writes.
-const SCOPES: [&[&str]; 5] = [
+/// What the hosts read. The first host also writes. The last is a process that gets outlines.
+const SCOPES: [&[&str]; 6] = [
     &["/a", "/b", "/zk", "/lock"],
     &["/a/a", "/b/b/a", "/zk/a"],
     &["/a", "/zk/a/b", "/zk/b"],
     &["/a/b", "/b/a/a"],
     &["/never/there"],
+    &["/a/\0l", "/a/a/a", "/a/b/b/\0e", "/b/\0n", "/zk/\0l", "/lock/\0e"],
 ];
 
 fn viewer(number: usize) -> Viewer {
     let subtrees = Arc::new(Subtrees::new(SCOPES[number]));
-    Viewer { token: 1, certificate: CERTIFICATE + number as u64, subtrees, narrowed: None }
+    let certificate = CERTIFICATE + number as u64;
+    let viewer = Viewer { token: 1, certificate, subtrees: subtrees.clone(), narrowed: None };
+    if number + 1 < SCOPES.len() {
+        return viewer;
+    }
+
+    let whole = Viewer { subtrees: Arc::new(Subtrees::new(["/"])), ..viewer };
+    let wanted = Wanted { paths: Vec::new(), client: Name::default() };
+    Viewer { subtrees, ..whole.narrowed_to(wanted) }
 }
 
 fn image(tree: &Tree, number: usize) -> Image {
@@ -365,16 +375,16 @@ fn a_command_keeps_the_file_that_it_locks_wherever_that_moves() {
 }
 
 #[test]
-fn a_command_gets_the_paths_that_it_names_unless_they_have_a_link() {
+fn a_command_gets_the_paths_that_it_names_and_what_their_links_lead_to() {
     let mut it = fixture();
     it.make("/a/link", NewNode::Symlink { target: b"../b"[..].into() }, 0o777).unwrap();
 
     let paths = |path: &str| {
         let viewer = it.tree.viewer(2, 2, wanted(path, "job")).unwrap();
         let viewer = it.tree.widened(&viewer).unwrap_or(viewer);
-        Vec::from_iter(viewer.subtrees.paths()).join(" ")
+        Vec::from_iter(viewer.subtrees.paths()).join(" ").replace("/\0", ":")
     };
-    assert_eq!(["/a/b", "/a/link", "/a/link/a"].map(paths), ["/a/b", "", ""]);
+    assert_eq!(["/a/b", "/a/link/a"].map(paths), ["/a/b", "/a:e /a/link:e /b:e /b/a"]);
     assert!(it.tree.viewer(2, 2, None).is_none());
 
     it.tree.level = 4;
