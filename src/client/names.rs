@@ -12,7 +12,7 @@ const REMOVALS_IN_FLIGHT: usize = 256;
 
 impl Files {
     /// Removes a file, a link or an empty directory; with `recursive`, also what is in it. Calls
-    /// `progress` after each entry.
+    /// `progress` after each entry, unless all go in one change.
     pub(crate) fn remove(
         &self,
         path: &Path,
@@ -20,10 +20,15 @@ impl Files {
         progress: &dyn Fn(),
     ) -> io::Result<()> {
         let ResolvedPath { parent, name, .. } = self.resolve_entry(path)?;
-        let (top, tree) = (self.look(path, false)?, self.cluster.frozen());
+        let top = self.look(path, false)?;
         if top.ino.is_built_in() {
             return Err(refused(Refusal::Busy));
         }
+        if recursive && top.is_directory() && self.remove_whole(top.ino)? {
+            return Ok(());
+        }
+
+        let tree = self.cluster.frozen();
         let mut levels = vec![vec![removal(parent, name, top.kind)]];
         let mut directories = Vec::from_iter((recursive && top.is_directory()).then_some(top.ino));
         while !directories.is_empty() {

@@ -1,8 +1,9 @@
-//! Creates a file, or fills a directory, in one change.
+//! Creates a file, or fills or removes a directory, in one change.
 
-use super::{Files, Owner, refused};
+use super::{Files, Owner, failed, refused};
 use crate::edits::graft::Caller;
 use crate::edits::graft::publish::{PublishRequest, Published, Publisher};
+use crate::edits::graft::removal::Removal;
 use crate::limits::FILE_BYTES_MAX;
 use crate::tree::{
     Close, Command, Data, IfTaken, Ino, NOBODY, Name, NewContents, NewFile, NewNode, Publish,
@@ -51,16 +52,30 @@ impl Files {
         }
     }
 
-    /// Runs a publication. As elsewhere in a client, modes restrict only a squashed root.
     pub(crate) fn publish(&self, request: &PublishRequest) -> io::Result<Published> {
+        request.run(&*self.cluster, self.publisher(), Ino::ROOT, None, &|| Ok(()))
+    }
+
+    /// Removes a directory with all that is below it. Returns `false` like [`Removal::run`].
+    pub(super) fn remove_whole(&self, directory: Ino) -> io::Result<bool> {
+        let cluster = &*self.cluster;
+        cluster.wait_for_session().map_err(failed)?;
+
+        let origin = self.origin(cluster.tree().zxid());
+        let removal =
+            Removal { cluster, publisher: self.publisher(), origin, progress: &|| Ok(()) };
+        removal.run(directory).map_err(failed)
+    }
+
+    /// As elsewhere in a client, modes restrict only a squashed root.
+    fn publisher(&self) -> Publisher {
         let Owner { uid, gid, .. } = self.owner;
-        let publisher = match self.cluster.squashes(uid) {
+        match self.cluster.squashes(uid) {
             true => {
                 let caller = Caller { uid: NOBODY, gid: NOBODY, groups: Vec::new() };
                 Publisher { caller, uid: NOBODY, gid: NOBODY }
             }
             false => Publisher { caller: Caller::ROOT, uid, gid },
-        };
-        request.run(&*self.cluster, publisher, Ino::ROOT, None, &|| Ok(()))
+        }
     }
 }

@@ -10,6 +10,7 @@ mod job_access;
 mod mounted_files;
 mod mounted_jobs;
 mod mounted_put;
+mod mounted_removal;
 mod mounted_tree;
 mod needs;
 pub mod offline;

@@ -1,7 +1,7 @@
 //! [`FileAccess`] through a mount.
 
 use super::file_access::{FileAccess, Stat, write_error};
-use super::{Mounts, mounted_put, offline};
+use super::{Mounts, mounted_put, mounted_removal, offline};
 use crate::admin::find_mount;
 use crate::admin::find_mount::{is_atomic, resolve_in_mount};
 use crate::error::Error;
@@ -108,8 +108,9 @@ impl FileAccess for Mounts {
     }
 
     fn remove(&self, path: &Path, recursive: bool, _: &dyn Fn()) -> io::Result<()> {
-        match path.symlink_metadata()?.is_dir() {
-            true if recursive => fs::remove_dir_all(path),
+        let found = path.symlink_metadata()?;
+        match found.is_dir() {
+            true if recursive => mounted_removal::remove_all(path, &found),
             true => fs::remove_dir(path),
             false => fs::remove_file(path),
         }

@@ -4,6 +4,7 @@ mod commit;
 mod proposer;
 pub(crate) mod publish;
 pub(crate) mod remarks;
+pub(crate) mod removal;
 pub(crate) mod widening;
 
 pub(crate) use crate::tree::graft::{Action, Caller, Extra};

@@ -1,25 +1,30 @@
-//! How `keepfs history`, `undo` and `publish` reach a mount, which knows its callers and serves all
-//! users, on replicas and observers alike.
+//! How `keepfs history`, `undo`, `publish` and `rm -r` reach a mount, which knows its callers and
+//! serves all users, on replicas and observers alike.
 //!
 //! The command opens `.keepfs/history/.request`, passes a [`Request`] with an ioctl, and reads one
 //! JSON [`Output`] per line. A request that changes anything needs a writable descriptor, which a
 //! read-only mount refuses. Closing the descriptor cancels the request. A [`PublishRequest`] is too
 //! large for an ioctl, so it is written to the descriptor first.
 
-use crate::edits::graft::Caller;
+use crate::cluster::issuer::Issuer;
 use crate::edits::graft::publish::{PublishRequest, Publisher};
 use crate::edits::graft::remarks::Remarks;
+use crate::edits::graft::removal::Removal;
+use crate::edits::graft::{Action, Caller, Step, explain, shown};
 use crate::edits::history::{Output, Request, Viewer, normalize};
 use crate::limits::PUBLISHED_BYTES_MAX;
 use crate::mount::MountCore;
 use crate::mount::kernel::write_reply::WriteReply;
+use crate::tree::Ino;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use fuser::Errno;
 use parking_lot::Mutex;
 use rustix::ioctl::{NoArg, Opcode, Setter, ioctl, opcode};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -29,6 +34,8 @@ pub(in crate::mount) const FILE_NAME: &str = ".request";
 const REQUEST_BYTES: usize = 4200;
 const START: Opcode = opcode::write::<[u8; REQUEST_BYTES]>(b'k', 0x48);
 const PUBLISH: Opcode = opcode::none(b'k', 0x50);
+/// Its argument is the inode number of a directory.
+const REMOVE: Opcode = opcode::write::<u64>(b'k', 0x51);
 /// The size of an encoded [`PublishRequest`], with room for the targets of links.
 const UPLOAD_BYTES_MAX: usize = PUBLISHED_BYTES_MAX + (16 << 20);
 /// The number of concurrent requests of one user, and of all users but root.
@@ -87,6 +94,30 @@ pub(crate) fn publish(
     receive(file, emit)
 }
 
+/// Asks the mount to remove a directory with all that is below it. Returns `false` if it does not
+/// report that done, and fails with `EIO` if that may still happen.
+pub(crate) fn remove(mount: &Path, directory: &Metadata) -> io::Result<bool> {
+    let is_on_same_mount =
+        |file: &File| file.metadata().is_ok_and(|it| it.dev() == directory.dev());
+    let Some(file) = open(mount, true).ok().filter(is_on_same_mount) else { return Ok(false) };
+
+    // SAFETY: the opcode has the size of the argument, which the kernel only reads.
+    if unsafe { ioctl(&file, Setter::<REMOVE, _>::new(directory.ino())) }.is_err() {
+        return Ok(false);
+    }
+
+    let is_removed = Cell::new(false);
+    let received = receive(file, &|output| {
+        is_removed.set(is_removed.get() || matches!(output, Output::Step(_)));
+        Ok(())
+    });
+    match received {
+        // Only the daemon's own report has this kind.
+        Err(error) if error.kind() == ErrorKind::Other => Err(rustix::io::Errno::IO.into()),
+        _ => Ok(is_removed.get()),
+    }
+}
+
 fn open(mount: &Path, writes: bool) -> io::Result<File> {
     let path = mount.join(".keepfs/history").join(FILE_NAME);
     File::options().read(true).write(writes).open(path).map_err(|error| match error.kind() {
@@ -130,6 +161,11 @@ enum Job {
     },
     /// An encoded [`PublishRequest`].
     Publish(Vec<u8>),
+    Remove {
+        directory: Ino,
+        /// The caller's command, which may remove more in other ways.
+        issuer: Issuer,
+    },
 }
 
 /// The output of one request.
@@ -145,6 +181,7 @@ impl Requests {
         &self,
         core: &Arc<MountCore>,
         caller: Caller,
+        thread: u32,
         fh: u64,
         (command, data): (u32, &[u8]),
     ) -> Result<(), Errno> {
@@ -156,6 +193,11 @@ impl Requests {
                 Job::History { request, allows_new_readers }
             }
             PUBLISH => Job::Publish(self.uploads.lock().remove(&fh).ok_or(Errno::EINVAL)?.bytes),
+            // The tree knows only the stored owners and modes.
+            REMOVE if !core.view.has_overrides() => Job::Remove {
+                directory: Ino(u64::from_ne_bytes(data.try_into().or(Err(Errno::EINVAL))?)),
+                issuer: core.commands.of(thread).ok_or(Errno::ESRCH)?,
+            },
             _ => return Err(Errno::ENOTTY),
         };
         let only_reads =
@@ -236,10 +278,36 @@ fn run(core: &MountCore, caller: Caller, job: Job, lines: &Sender<Vec<u8>>) {
             .run(&*core.cluster, &viewer, allows_new_readers, &emit)
             .map(|()| Remarks::default()),
         Job::Publish(encoded) => run_publication(core, &viewer, encoded, &emit),
+        Job::Remove { directory, issuer } => {
+            run_removal(core, viewer.caller, directory, &issuer, &emit).map(|()| Remarks::default())
+        }
     };
 
     let error = outcome.as_ref().err().map(ToString::to_string);
     let _ = emit(Output::End { error, remarks: outcome.unwrap_or_default().into() });
+}
+
+/// Emits a step if the directory is removed.
+fn run_removal(
+    core: &MountCore,
+    caller: Caller,
+    directory: Ino,
+    issuer: &Issuer,
+    emit: Emit<'_>,
+) -> io::Result<()> {
+    let tree = core.cluster.tree();
+    let path = tree.path(directory).and_then(|path| core.view.to_mount_path(path, &tree));
+    let Some(path) = path.filter(|_| directory != core.view.root) else { return Ok(()) };
+    let origin = issuer.origin(caller.uid, tree.zxid());
+    drop(tree);
+
+    let publisher = Publisher { uid: caller.uid, gid: caller.gid, caller };
+    let progress = &|| emit(Output::Progress(0));
+    match (Removal { cluster: &*core.cluster, publisher, origin, progress }).run(directory) {
+        Ok(true) => emit(Output::Step(Step { action: Action::Remove, path: shown(&path) })),
+        Ok(false) => Ok(()),
+        Err(failure) => Err(io::Error::other(explain(failure))),
+    }
 }
 
 fn run_publication(

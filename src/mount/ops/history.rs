@@ -246,7 +246,8 @@ impl Mount {
             return reply.error(Errno::EIO);
         }
 
-        match self.history_requests.start(&self.core, self.acting_user(caller), fh, ioctl) {
+        let user = self.acting_user(caller);
+        match self.history_requests.start(&self.core, user, caller.pid, fh, ioctl) {
             Ok(()) => reply.ioctl(0, &[]),
             Err(errno) => reply.error(errno),
         }

@@ -15,6 +15,7 @@ mod plan;
 mod publication;
 mod publication_plan;
 mod readers;
+mod removal_plan;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -54,6 +54,11 @@ fn a_directory_is_published_in_one_change() {
     }
 }
 
+#[test]
+fn a_directory_is_removed_in_one_change() {
+    run("rm_recursive");
+}
+
 /// F16.
 #[test]
 fn saving_a_znode_changes_only_its_data() {
