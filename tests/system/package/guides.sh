@@ -56,7 +56,7 @@ service() { timeout 3 bash -ec "$1" && false || [ $? = 124 ]; }
 crontab_lines() {
     unshare --mount bash cron.sh root <<<"$1"
 
-    keepfs install --root installed
+    keepfs install --root installed >/dev/null
     mv installed/usr/local/bin/keepfs /usr/local/bin
     unshare --mount bash -ec 'mount --bind /dev/null /usr/bin/keepfs; bash cron.sh root' <<<"$1"
     rm -r installed /usr/local/bin/keepfs
