@@ -49,6 +49,12 @@ need() {
     done
 }
 
+fail_turn() {
+    echo "$1 of $side failed in $name; the command printed:"
+    head -c 2000 output | cat -v
+    exit 1
+}
+
 # take_turn COMMAND CHECK: runs in a subshell, whose background jobs end with it.
 take_turn() (
     trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
@@ -56,9 +62,8 @@ take_turn() (
     [[ $name != *-cluster ]] || C=$CLUSTER R='' R2=''
 
     go
-    { eval "$1"; stop; } >output </dev/null ||
-        { tail -n 2 output; echo 'the command failed'; exit 1; }
-    eval "$2" <output || { echo 'the check failed'; exit 1; }
+    { eval "$1"; stop; } >output </dev/null || fail_turn 'the command'
+    eval "$2" <output || fail_turn 'the check'
 )
 
 # Takes the arguments of `row`, and prints its line.
@@ -78,8 +83,7 @@ run_row() {
             sync -f .
             sleep $pause
 
-            take_turn "${fields[at + 1]}" "${fields[at + 2]}" >errors 2>&1 ||
-                { echo "with $side" >>errors; return 1; }
+            take_turn "${fields[at + 1]}" "${fields[at + 2]}" >errors 2>&1 || return
             rm -rf --one-file-system "$out"*
         done
     done
@@ -133,7 +137,7 @@ failed=0
 for it in $selected; do
     eval "run_row ${definition_of[$it]}" && continue
     echo "| $it | failed |"
-    tail -n 8 errors >&2
+    tail -n 40 errors >&2
     failed=1
 done
 exit $failed

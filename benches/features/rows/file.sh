@@ -25,5 +25,5 @@ row_and_cluster rm-r etcd \
     keepfs 'publish && go && keepfs file rm -r $C $R/work/$u' '[ ! -e $O/work/$u ]' \
     etcd 'etcd_publish && go && etcdctl del --prefix $u/' 'is $(count_files conf)'
 row_and_cluster status etcd \
-    keepfs 'keepfs status $C' 'has 3 127.0.0.1:741' \
+    keepfs 'keepfs status ${C:-$M}' 'has 3 127.0.0.1:741' \
     etcd 'etcdctl endpoint status --cluster' 'has 3 127.0.0.1:230'

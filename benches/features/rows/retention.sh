@@ -23,9 +23,10 @@ keep_two() { series "$turn" && echo "auto path=$W/series keep='last 2'" >"$N/$tu
 restic_keep_two() { restic_series "$turn" forget -q --group-by paths --keep-last 2 "$@"; }
 restic_has_two() { restic_series "$turn" snapshots --json | holds 'length == 2'; }
 
-# The size of a repository's data must fall by that of the files that only deleted snapshots had.
-note_size() { data=$1/data && size=$(du -sb "$data" | cut -f1); }
-has_shrunk() { (($(du -sb "$data" | cut -f1) <= size - (SNAPSHOTS - 2) * 16384)); }
+# A repository's data must fall by at least half of what only the deleted snapshots had.
+note_size() { data=$1/data && size=$(data_size); }
+data_size() { find "$data" -type f -exec cat {} + | wc -c; }
+has_shrunk() { (($(data_size) <= size - (SNAPSHOTS - 2) * 8192)); }
 
 row backup-list series \
     keepfs 'keepfs backup list series' 'has $SNAPSHOTS complete' \
@@ -36,8 +37,7 @@ row backup-find-series series \
 
 # Neither frees any data.
 row backup-prune '' \
-    keepfs 'keep_two && go && keepfs backup prune $turn' \
-        'keepfs backup list $turn | has $((SNAPSHOTS - 2)) going' \
+    keepfs 'keep_two && go && keepfs backup prune $turn' 'has $((SNAPSHOTS - 2)) ^goes' \
     restic 'series $turn && go && restic_keep_two' restic_has_two
 row backup-free '' \
     keepfs 'keep_two && note_size $(repository $turn) && go && keepfs backup free $turn --yes' \

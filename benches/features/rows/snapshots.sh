@@ -17,7 +17,7 @@ restic_mount() {
 has_read() { jq .bytes | is "$(find "$1" -type f -exec cat {} + | wc -c)"; }
 
 # Both are about the two snapshots of `many`.
-has_found() { has $(($(find many -name '*77.conf' | wc -l) * 2)) '77\.conf'; }
+has_found() { grep -o 'many/.*' | sort -u | is "$(find many -name '*77.conf' | sort)"; }
 has_changes() { has "$(find many/flat -name '*7.conf' | wc -l)" '\.conf'; }
 
 row_and_cluster backup-ls many \

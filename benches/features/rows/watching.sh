@@ -21,16 +21,12 @@ delay() {
     done
 }
 
-# post URL BODY [HEADER]: sends a request without starting a process or waiting for the reply.
-post() {
-    local url=${1#http://}
-    local host=${url%%/*}
-    exec 5<>"/dev/tcp/${host/://}"
-    printf '%s\r\n' "POST /${url#*/} HTTP/1.1" "Host: $host" 'Content-Type: application/json' \
-        "Content-Length: $((${#2} + 2))" "${@:3}" '' "$2" >&5
+# Each makes one change without starting a process.
+announce() { : >"$M/small/$u"; }
+etcd_announce() {
+    exec 5<>"/dev/tcp/${ETCDCTL_ENDPOINTS/://}"
+    printf '%s\r\n' 'POST /v3/kv/put HTTP/1.0' 'Content-Length: 17' '' '{"key": "eA=="}' >&5
 }
-announce() { post "$HTTP/api/v1/tree/create" "{\"path\": \"/small/$u\", \"text\": \"x\"}" "$AUTH"; }
-etcd_announce() { post "http://$ETCDCTL_ENDPOINTS/v3/kv/put" '{"key": "eA=="}'; }
 etcd_delay=(etcd 'delay etcd_announce 1 etcdctl watch x' 'is PUT')
 
 # inotify_delay DIR SAME_DIR: writes a file in the first, and watches the second.
@@ -62,7 +58,7 @@ have_applied() { [ "$(grep -rl "$1" "$out" | wc -l)" = "$WATCHERS" ]; }
 etcd_change() { etcdctl put "$u/f" new >/dev/null; }
 
 row_and_cluster wait etcd \
-    keepfs 'delay announce 1 keepfs wait $C $R2/small/$u' 'is x <$O/small/$u' "${etcd_delay[@]}"
+    keepfs 'delay announce 1 keepfs wait $C $R2/small/$u' '[ -e $O/small/$u ]' "${etcd_delay[@]}"
 row_and_cluster watch etcd \
     keepfs 'delay announce 1 keepfs watch $C $R2/small' 'has 1 $u' "${etcd_delay[@]}"
 row inotify '' \
