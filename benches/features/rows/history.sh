@@ -1,6 +1,6 @@
 # The tree's past: `keepfs history`, `undo` and `tree`, and reading in `.keepfs/history`.
 
-publish_and_remove() { publish && keepfs file rm -r "$M/work/$u"; }
+publish_and_remove() { publish && keepfs file rm -r "$M/work/$u" && [ ! -e "$O/work/$u" ]; }
 
 # Sets $past to a state of the tree that nobody has read yet.
 new_past() {
