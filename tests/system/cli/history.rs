@@ -139,7 +139,7 @@ fn a_user_gets_nothing_that_the_kernel_has_cached_for_another() {
         refused() { "$@"; fails denied other "$@"; }
         other cat f moved sub/link; other ls -l sub
         chmod 600 $a/d/f; mv $a/d/moved $a/vault; chmod 700 $a/d/sub
-        refused cat f; refused stat moved; refused stat sub/f; refused readlink sub/link
+        refused cat f; refused stat moved; refused stat sub/f; refused readlink -v sub/link
         refused ls sub; cd sub; refused ls; refused stat f; refused cat f"#;
     sh(&Cluster::start(1), script);
 }
