@@ -7,8 +7,8 @@
 //! verifies the [`token`], and runs a handler in [`api`] on a blocking thread.
 //!
 //! No writer waits for a browser. The console has no subscription: one [`sampler`] thread watches
-//! the change feed for all clients. Handlers read a [`shared_tree`] copy, and [`pools`] bound the
-//! CPU time that they take.
+//! the change feed for all clients. Long reads use a [`shared_tree`] copy, and [`pools`] bound the
+//! CPU time that handlers take.
 //!
 //! The sampler wakes, and the copy is taken, at most ten times a second. A pool's slots rest three
 //! times as long as they worked. A long poll needs no queue for each client, so a slow client only

@@ -1,4 +1,4 @@
-//! One frozen copy of the tree for all requests.
+//! One frozen copy of the tree for all requests that read much of it.
 //!
 //! A copy locks the live tree briefly, and the next write to each chunk of inodes has to duplicate
 //! that chunk. Limiting the rate of copies makes this cost independent of the number of clients.

@@ -8,7 +8,6 @@ use crate::edits::history::{Viewer, past_at};
 use crate::tree::history::Focus;
 use crate::tree::{Ino, Revision, Zxid};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The most text that is shown or edited.
 pub(super) const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -53,14 +52,18 @@ struct Content<'a> {
 /// | `truncated` | Whether the file is longer |
 /// | `revision` | The value to pass to an edit |
 pub(super) fn content(call: &Call) -> Reply {
-    let (PathQuery { path }, view) = (call.query()?, View::of(call));
+    let PathQuery { path } = call.query()?;
+    let view = View::live(call);
     let ino = view.open_file(&path)?;
     // The extra bytes complete a character that crosses the limit.
     let bytes = view.tree.read_unmarked(ino, 0, TEXT_BYTES_MAX + 4)?;
+    let revision = view.tree.revision(ino).map(RevisionTag);
+    drop(view);
+
     let text = leading_text(&bytes);
     let shown = text.map_or(bytes.len().min(HEX_BYTES_MAX), str::len);
     reply::json(&Content {
-        revision: view.tree.revision(ino).map(RevisionTag),
+        revision,
         text,
         hex: text.is_none().then(|| hex::encode(&bytes[..shown])),
         truncated: shown < bytes.len(),
@@ -83,23 +86,27 @@ struct Download {
 
 /// Returns a whole file as an attachment. With `zxid`, returns it as it was after that log entry.
 pub(super) fn download(call: &Call) -> Reply {
-    let (Download { path, zxid }, view) = (call.query()?, View::of(call));
+    let Download { path, zxid } = call.query()?;
     let bytes = match zxid {
-        Some(zxid) => read_past(call, &view, &path, zxid)?,
-        None => view.tree.read_unmarked(view.open_file(&path)?, 0, usize::MAX)?,
+        Some(zxid) => read_past(call, &path, zxid)?,
+        None => {
+            let view = View::to_read(call, &path);
+            view.tree.read_unmarked(view.open_file(&path)?, 0, usize::MAX)?
+        }
     };
     reply::download(path.names().next_back().unwrap_or_default(), bytes.into())
 }
 
 /// Reads a past version. A file that the caller may not read is reported like a missing one, since
 /// even its name may have become private.
-fn read_past(call: &Call, now: &View, path: &TreePath, zxid: Zxid) -> Result<Vec<u8>, ApiError> {
+fn read_past(call: &Call, path: &TreePath, zxid: Zxid) -> Result<Vec<u8>, ApiError> {
+    let now = View::of(call);
     let missing = || ApiError::NotFound(format!("{path} has no readable version at zxid {zxid}"));
     if zxid > now.tree.zxid() {
         return Err(missing());
     }
     let past = past_at(&**call.cluster(), When::Zxid(zxid), &Focus::on_path(&path.0))?;
-    let then = View { tree: Arc::new(past.tree.clone()), is_admin: now.is_admin };
+    let then = View { tree: Box::new(&past.tree), is_admin: now.is_admin };
     let may_read =
         |ino: &Ino| now.as_history_viewer(|it| it.may(Viewer::READ, *ino, &past, &now.tree));
     let ino = then.open_file(path).ok().filter(may_read).ok_or_else(missing)?;

@@ -26,7 +26,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub fn new(view: &View, path: Name, inode: &Attributes) -> Entry {
+    pub fn new(view: &View<'_>, path: Name, inode: &Attributes) -> Entry {
         let (tree, Attributes { ino, uid, gid, role, .. }) = (&view.tree, *inode);
         let directory = tree.directory_of(ino).and_then(|directory| tree.attributes(directory));
         let ephemeral = tree.ends_with_session(ino);

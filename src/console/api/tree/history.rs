@@ -75,7 +75,7 @@ pub(super) fn history(call: &Call) -> Reply {
         return Err(path.forbidden());
     }
     let zxids = since.unwrap_or(0).saturating_add(1)..=until.unwrap_or(Zxid::MAX);
-    let (now, depth) = (&*view.tree, if recursive { usize::MAX } else { 0 });
+    let (now, depth) = (&**view.tree, if recursive { usize::MAX } else { 0 });
     let page = view.as_history_viewer(|viewer| {
         let scope = Scope { viewer, now, path: &path.0, depth, wants_diff: !recursive };
         scope.page(&**call.cluster(), zxids, limit)

@@ -68,8 +68,9 @@ impl<T: Ord> Smallest<T> {
 /// | `previous`, `next` | The `from` of the neighboring pages, or null |
 pub(super) fn list(call: &Call) -> Reply {
     let Query { path, filter, from, limit } = call.query()?;
-    let (view, limit) = (View::of(call), row_limit(limit)?);
+    let limit = row_limit(limit)?;
     let mut filter = filter.as_deref().map(Pattern::new).transpose()?;
+    let view = View::to_read(call, &path);
     let (tree, directory) = (&view.tree, view.open_directory(&path)?);
     let (mut before, mut after) = (Smallest::new(limit), Smallest::new(limit + 1));
     let names =
@@ -83,11 +84,14 @@ pub(super) fn list(call: &Call) -> Reply {
         let inode = tree.attributes(tree.lookup(directory, name).ok()?)?;
         Some(Entry::new(&view, path.child(name), &inode))
     });
-    reply::json(&Listing {
+    let listing = Listing {
         entries: entries.collect(),
         total: before.count + after.count,
         offset: before.count,
         previous: before.kept.pop().map(|Reverse(name)| name.into()),
         next: names.get(limit).map(|name| Name::from(*name)),
-    })
+    };
+
+    drop(view);
+    reply::json(&listing)
 }

@@ -1,7 +1,8 @@
 //! The API of the Tree page.
 //!
-//! Reads use a frozen copy of the tree. A path reaches an inode only through [`view::View`], which
-//! applies the rule for viewers. An edit or undo has a preview, which the user confirms.
+//! Small reads use the live tree, and others a frozen copy. A path reaches an inode only through
+//! [`view::View`], which applies the rule for viewers. An edit or undo has a preview, which the
+//! user confirms.
 
 mod content;
 mod edit;

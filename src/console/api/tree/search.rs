@@ -52,7 +52,7 @@ struct Line {
 }
 
 struct Search<'a> {
-    view: &'a View,
+    view: &'a View<'a>,
     pattern: Pattern,
     reads_content: bool,
 }

@@ -92,10 +92,11 @@ struct Grant {
 /// - `details.znode.acl`: `scheme`, `id` and `permissions` of each entry. Password hashes are
 ///   omitted.
 pub(super) fn stat(call: &Call) -> Reply {
-    let (PathQuery { path }, view) = (call.query()?, View::of(call));
+    let PathQuery { path } = call.query()?;
+    let view = View::live(call);
     let (tree, inode) = (&view.tree, view.find(&path)?);
     let readable = Some(inode.ino).filter(|ino| view.may_read(*ino));
-    reply::json(&Stat {
+    let stat = Stat {
         entry: Entry::new(&view, path.to_name(), &inode),
         inode: inode.ino.0,
         links: inode.links,
@@ -103,7 +104,10 @@ pub(super) fn stat(call: &Call) -> Reply {
         revision: readable.and_then(|ino| tree.revision(ino)).map(RevisionTag),
         read_only: readable.and_then(|ino| read_only(tree, ino)).as_ref().map(ReadOnly::to_string),
         details: readable.and_then(|ino| details(tree, ino)),
-    })
+    };
+
+    drop(view);
+    reply::json(&stat)
 }
 
 fn details(tree: &Tree, ino: Ino) -> Option<Details> {

@@ -8,11 +8,14 @@ use crate::limits::ZNODE_PATH_BYTES_MAX;
 use crate::tree::{Attributes, Ino, Tree};
 use serde::Deserialize;
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Deref;
 
 const PATH_BYTES_MAX: usize = ZNODE_PATH_BYTES_MAX;
 const ROWS_DEFAULT: usize = 100;
 pub(super) const ROWS_MAX: usize = 1000;
+/// The largest directory and file that are read while writers wait for the tree.
+const LIVE_ENTRIES_MAX: u64 = 128;
+const LIVE_BYTES_MAX: u64 = 1 << 20;
 
 /// A path with one slash before each name. The root's path is empty.
 #[derive(Deserialize)]
@@ -78,20 +81,37 @@ pub(super) fn unavailable(failure: Failure) -> ApiError {
     ApiError::Unavailable(format!("{}; nothing was changed", explain(failure)))
 }
 
-pub(super) struct View {
-    pub tree: Arc<Tree>,
+pub(super) struct View<'a> {
+    pub tree: Box<dyn Deref<Target = Tree> + 'a>,
     pub is_admin: bool,
 }
 
-impl View {
-    pub fn of(call: &Call) -> View {
-        View { tree: call.tree(), is_admin: call.is_admin() }
+impl<'a> View<'a> {
+    /// Returns a view of the frozen copy, which may have to be waited for.
+    pub fn of(call: &Call) -> View<'a> {
+        View { tree: Box::new(call.tree()), is_admin: call.is_admin() }
+    }
+
+    /// Returns a view of the live tree. Writers wait until it is dropped.
+    pub fn live(call: &'a Call) -> View<'a> {
+        View { tree: Box::new(call.cluster().tree()), is_admin: call.is_admin() }
+    }
+
+    /// Returns a view for reading all of one file or directory: the live one if that is small.
+    pub fn to_read(call: &'a Call, path: &TreePath) -> View<'a> {
+        let live = Some(View::live(call)).filter(|live| !live.is_large(path));
+        live.unwrap_or_else(|| View::of(call))
+    }
+
+    fn is_large(&self, path: &TreePath) -> bool {
+        let Ok(found) = self.open(path) else { return false };
+        found.size > if found.is_directory() { LIVE_ENTRIES_MAX } else { LIVE_BYTES_MAX }
     }
 
     /// Resolves a path without following links. Returns `None` if it does not exist. Below a
     /// private directory, a viewer gets the same error whether it exists or not.
     pub fn lookup(&self, path: &TreePath) -> Result<Option<Attributes>, ApiError> {
-        let (tree, mut found) = (&*self.tree, self.tree.attributes(Ino::ROOT));
+        let (tree, mut found) = (&self.tree, self.tree.attributes(Ino::ROOT));
         for name in path.names() {
             let Some(directory) = found.filter(Attributes::is_directory) else { return Ok(None) };
             if !self.is_admin && !access::is_searchable(tree, directory.ino) {
