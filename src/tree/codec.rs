@@ -305,9 +305,11 @@ impl Payload<ZnodeCommand> {
 }
 
 impl Payload<Attributed> {
-    /// Returns [`Attributed::bypasses_own_kernel`], without decoding the rest.
+    /// Returns whether [`Attributed::bypasses_own_kernel`] is set, or the origin has a login: the
+    /// console shares its session with the mount. Decodes only those fields.
     pub(super) fn bypasses_own_kernel(&self) -> bool {
-        take(&self.bytes).is_some_and(|(bypasses, _)| bypasses)
+        let head = take::<(bool, u32, Option<&str>)>(&self.bytes);
+        head.is_some_and(|((bypasses, _uid, login), _)| bypasses || login.is_some())
     }
 }
 

@@ -52,6 +52,27 @@ fn an_edit_reaches_every_cache_and_watcher() {
 }
 
 #[test]
+fn a_new_name_reaches_the_cache_and_the_watchers_of_the_same_host() {
+    let Some(mut cluster) = start(1) else { return };
+    cluster.add_observer(None, vec!["--http".into(), free_address()]);
+
+    for host in [0, 1] {
+        let api = cluster.console(host, Role::Admin);
+        let present = || ["f", "g"].map(|name| cluster.path(host, name).exists());
+        let mut watcher = Watcher::new(&[&cluster.path(host, "")]);
+        assert_eq!(present(), [false, false]);
+
+        api.post("tree/create", json!({"path": "/f", "text": "x"})).ok();
+        assert_eq!(present(), [true, false]);
+        api.post("tree/rename", json!({"path": "/f", "to": "/g"})).ok();
+        assert_eq!(present(), [false, true]);
+        api.post("tree/remove", json!({"path": "/g"})).ok();
+        assert_eq!(present(), [false, false]);
+        watcher.expect_events(&["MOVED_TO g", "DELETE g"]);
+    }
+}
+
+#[test]
 fn an_edit_never_overwrites_a_concurrent_change() {
     let Some(cluster) = start(1) else { return };
     let api = &cluster.console(0, Role::Admin);
