@@ -2,6 +2,7 @@
 
 use super::model::progress::ProgressTracker;
 use crate::error::Error;
+use crate::procfs::processes;
 use jiff::SignedDuration;
 use nix::unistd::{User, geteuid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 const TERM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a command after `SIGKILL`.
 const KILL_WAIT: Duration = Duration::from_secs(5);
-/// The interval between checks for a command's exit or a stop request.
+/// The interval between checks for a stop request, or for the end of a process group.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A script prefix that makes a pipeline fail if any stage fails, in shells that support it.
 const PIPEFAIL: &str = "if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi\n";
@@ -123,6 +124,8 @@ pub fn wait_with_timeout(
     limit: Option<Duration>,
 ) -> Result<Option<ExitStatus>, Error> {
     let (began, mut stopped) = (Instant::now(), None);
+    let pidfd = processes::pidfd(child.id()).ok();
+
     loop {
         if progress.is_stopped() && stopped.get_or_insert_with(Instant::now).elapsed() >= stop_delay
         {
@@ -131,7 +134,7 @@ pub fn wait_with_timeout(
         match child.try_wait().map_err(Error::file("wait for", "a command"))? {
             Some(status) => return Ok(Some(status)),
             None if limit.is_some_and(|limit| began.elapsed() >= limit) => return Ok(None),
-            None => std::thread::sleep(POLL_INTERVAL),
+            None => _ = processes::wait_for_exit(pidfd.as_ref(), POLL_INTERVAL),
         }
     }
 }

@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, getpid, pidfd_send_signal, set_child_subreaper, wait};
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 /// The descendants of this process.
@@ -54,6 +55,13 @@ impl Descendants {
             Err(Errno::CHILD) => Reaped::NoChildren,
             Ok(None) | Err(_) => Reaped::StillRunning,
         }
+    }
+
+    /// Opens a pidfd of any child. The job cannot end before that one exits.
+    pub fn any_child(&self) -> Option<OwnedFd> {
+        let is_listed = procfs::lists_children() && procfs::is_of_this_namespace();
+        let children = is_listed.then(|| procfs::children(std::process::id()))?;
+        processes::pidfd(*children.first()?).ok()
     }
 
     /// Sends SIGTERM to each process that has not had one, and SIGCONT in case it is stopped.

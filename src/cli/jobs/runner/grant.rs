@@ -12,13 +12,11 @@ use super::lock_file::Lockable;
 use super::lock_request::{AcquireError, LockRequest};
 use crate::error::Error;
 use crate::mount::LockStatus;
-use crate::procfs::processes;
+use crate::procfs::processes::{self, wait_for_exit};
 use crate::util::threads;
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// The longest interval between two checks of the session.
@@ -174,16 +172,6 @@ fn poll_path(locked: &Lockable, updates: &Sender<LeaseUpdate>) {
             return;
         }
     }
-}
-
-/// Waits up to `timeout`, and returns whether the process has exited.
-fn wait_for_exit(process: Option<&OwnedFd>, timeout: Duration) -> bool {
-    let Some(process) = process else {
-        std::thread::sleep(timeout);
-        return false;
-    };
-    let timeout = Timespec::try_from(timeout).ok();
-    poll(&mut [PollFd::new(process, PollFlags::IN)], timeout.as_ref()).is_ok_and(|ready| ready > 0)
 }
 
 /// Tracks whether a granted lock is still held.

@@ -47,7 +47,7 @@ pub struct JobMonitor<'a> {
     command: Pid,
     group: Option<Pid>,
     is_running: bool,
-    /// The command's pidfd, which becomes readable when it exits.
+    /// The pidfd of the command, and later of a leftover. It becomes readable at the exit.
     pidfd: Option<OwnedFd>,
     /// The time of SIGKILL. `Some` once termination has begun.
     kill_at: Option<Duration>,
@@ -122,6 +122,7 @@ impl<'a> JobMonitor<'a> {
                 }
                 // A job can produce orphans as fast as they are reaped.
                 Reaped::Child { .. } => {
+                    self.pidfd.take_if(|_| !self.is_running);
                     self.enforce_deadlines();
                     continue;
                 }
@@ -221,9 +222,14 @@ impl<'a> JobMonitor<'a> {
     /// Waits for one poll interval or the next event, and forwards any signal that the watchdog
     /// reports. Begins termination if the watchdog has died.
     fn wait_for_event(&mut self) {
+        if !self.is_running && self.pidfd.is_none() {
+            self.pidfd = self.descendants.any_child();
+        }
+
         let timeout = sleep_time(now(), self.kill_at, self.lock_monitor.expires());
         if self.is_detached || self.watchdog_is_gone {
-            return std::thread::sleep(timeout);
+            processes::wait_for_exit(self.pidfd.as_ref(), timeout);
+            return;
         }
         let mut fds = vec![PollFd::new(self.watchdog, PollFlags::IN)];
         fds.extend(self.pidfd.as_ref().map(|pidfd| PollFd::new(pidfd, PollFlags::IN)));
