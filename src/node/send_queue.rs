@@ -8,7 +8,8 @@
 //! for that observer, or else by a periodic flush. Idle observers therefore add no latency to a
 //! write, and little CPU time.
 //!
-//! An observer that gets a projection has its own queue of patches in place of the entries.
+//! An observer that gets a projection has its own queue of patches in place of the entries. A
+//! command that has named its paths, such as `keepfs watch`, is woken for each of its patches.
 
 use super::fanout::FanoutTree;
 use super::patch_queue::{PatchQueue, Queued};
@@ -44,6 +45,20 @@ const FLUSH_INTERVAL_RANGE: [Duration; 2] = [Duration::from_millis(20), Duration
 /// they cache, and ask before serving anything else, except totals such as those of `df`.
 const STRICT_FLUSH_INTERVAL_PER_OBSERVER: Duration = Duration::from_millis(12);
 
+/// The most wake-ups for patches between two flushes. Further patches wait for the flush, so a busy
+/// directory with many watchers costs little more than without them.
+const PROMPT_WAKES_MAX: usize = 32;
+
+/// How soon an observer gets a change that no writer waits for.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Pace {
+    Strict,
+    /// Writes never wait for the observer, and it may serve stale data.
+    Relaxed,
+    /// It is relaxed, and gets only the paths that it has asked for.
+    Prompt,
+}
+
 /// The send queues of all connected observers.
 pub struct SendQueues {
     queues: Mutex<BTreeMap<ClientId, Arc<SendQueue>>>,
@@ -61,6 +76,8 @@ pub struct SendQueues {
     pub is_draining: AtomicBool,
     /// The bytes published since the last flush of all queues.
     unflushed_bytes: AtomicUsize,
+    /// The wake-ups for patches since the last flush.
+    prompt_wakes: AtomicUsize,
     /// The last zxid that is applied, and was added to `recent` if it is encoded.
     published: AtomicU64,
 }
@@ -114,8 +131,7 @@ pub struct SendQueue {
     signals: Arc<Mailbox<Signal>>,
     /// Whether a [`Signal::Ready`] is queued and not yet handled.
     wake_pending: AtomicBool,
-    /// Whether the observer is relaxed: writes do not wait for it, and it may serve stale data.
-    is_relaxed: bool,
+    pace: Pace,
     /// Set if the observer gets a projection.
     pub patches: OnceLock<Mutex<PatchQueue>>,
 }
@@ -141,6 +157,7 @@ impl SendQueues {
             is_draining: AtomicBool::new(false),
             needs_flush: AtomicBool::new(false),
             unflushed_bytes: AtomicUsize::new(0),
+            prompt_wakes: AtomicUsize::new(0),
             published: AtomicU64::new(zxid),
         }
     }
@@ -164,7 +181,7 @@ impl SendQueues {
                     last_full_flush = Instant::now();
                     self.unflushed_bytes.store(0, Ordering::Relaxed);
                 }
-                self.flush(|queue| flush_all || queue.is_relaxed);
+                self.flush(|queue| flush_all || queue.pace != Pace::Strict);
             }
         }
     }
@@ -172,6 +189,7 @@ impl SendQueues {
     /// Wakes the selected connections that have something to send, and drops the entries that all
     /// have taken.
     fn flush(&self, is_due: impl Fn(&SendQueue) -> bool) {
+        self.prompt_wakes.store(0, Ordering::Relaxed);
         let published = self.published();
         let queues = Vec::from_iter(self.queues.lock().values().cloned());
 
@@ -197,7 +215,7 @@ impl SendQueues {
         self.log_reads.close();
     }
 
-    pub fn open(&self, client: ClientId, is_relaxed: bool) -> Arc<SendQueue> {
+    pub fn open(&self, client: ClientId, pace: Pace) -> Arc<SendQueue> {
         let queue = Arc::new(SendQueue {
             client,
             frames: Mutex::default(),
@@ -205,7 +223,7 @@ impl SendQueues {
             next_entry: AtomicU64::new(Zxid::MAX),
             signals: Arc::clone(&self.signals),
             wake_pending: AtomicBool::new(false),
-            is_relaxed,
+            pace,
             patches: OnceLock::new(),
         });
         self.queues.lock().insert(client, Arc::clone(&queue));
@@ -274,6 +292,12 @@ impl SendQueues {
                         (bytes.clone(), frame.expect("a patch fits into a frame").into())
                     });
                     patches.lock().push(Queued::Patch { zxid, frame: frame.clone() });
+
+                    if queue.pace == Pace::Prompt
+                        && self.prompt_wakes.fetch_add(1, Ordering::Relaxed) < PROMPT_WAKES_MAX
+                    {
+                        queue.wake();
+                    }
                 }
             }
         }
@@ -390,7 +414,7 @@ mod tests {
     #[test]
     fn only_a_flush_wakes_observers_and_it_keeps_what_the_slowest_wants() {
         let queues = SendQueues::new(0, Waker::new().unwrap());
-        let all = [2, 3, 4].map(|id| queues.open(ClientId(id), false));
+        let all = [2, 3, 4].map(|id| queues.open(ClientId(id), Pace::Strict));
         (1..=3).for_each(|index| publish(&queues, index));
         assert_eq!(count_signals(&queues), 0);
 
@@ -402,9 +426,28 @@ mod tests {
     }
 
     #[test]
+    fn patches_wake_only_commands_and_only_so_often_between_flushes() {
+        let queues = SendQueues::new(0, Waker::new().unwrap());
+        let wakes = |id, pace| {
+            let queue = queues.open(ClientId(id), pace);
+            queue.patches.get_or_init(Default::default);
+            for zxid in 1..=100 {
+                queues.feed(vec![(queue.client, Feed::Patch { zxid, bytes: [0].into() })]);
+                queue.clear_wake();
+            }
+            count_signals(&queues)
+        };
+
+        assert_eq!(wakes(1, Pace::Strict) + wakes(2, Pace::Relaxed), 0);
+        assert_eq!(wakes(3, Pace::Prompt) + wakes(4, Pace::Prompt), PROMPT_WAKES_MAX);
+        queues.flush(|_| false);
+        assert_eq!(wakes(5, Pace::Prompt), PROMPT_WAKES_MAX);
+    }
+
+    #[test]
     fn a_reply_follows_the_entries_that_were_published_before_it() {
         let queues = SendQueues::new(0, Waker::new().unwrap());
-        let queue = queues.open(ClientId(1), false);
+        let queue = queues.open(ClientId(1), Pace::Strict);
         queue.set_next_entry(1);
         publish(&queues, 1);
         queues.notify(vec![(queue.client, Notice::Awaited { zxid: 1 })]);

@@ -5,7 +5,7 @@ use super::patches::PatchCursor;
 use super::requests::RequestHandler;
 use super::turn::Turn;
 use crate::node::queues::Job;
-use crate::node::send_queue::{Arrival, LogReadResult, SendQueue};
+use crate::node::send_queue::{Arrival, LogReadResult, Pace, SendQueue};
 use crate::peers::rpc::observer::{
     Request, STATUS_INTERVAL, STATUS_INTERVAL_AFTER_ACK, Update, update_frame,
 };
@@ -162,8 +162,13 @@ impl Link {
             log::info!("the mount {} follows this replica", self.name);
         }
 
+        let pace = match (relaxed, &self.wanted) {
+            (false, _) => Pace::Strict,
+            (true, None) => Pace::Relaxed,
+            (true, Some(_)) => Pace::Prompt,
+        };
         let viewer = self.requests.viewer(turn.shared, self.wanted.take())?;
-        let queue = turn.shared.queues.send_queues.open(self.client, relaxed);
+        let queue = turn.shared.queues.send_queues.open(self.client, pace);
         let source = match viewer {
             // A probe follows from the end of any log, and wants only replies.
             Some(_) if is_probe => Source::Nothing,

@@ -26,7 +26,8 @@
 //! packet that an idle observer gets.
 //!
 //! Entries that no writer or observer waits for wake no thread. They leave together after 20 to 200
-//! ms: later with more observers, and later for strict observers than for relaxed ones.
+//! ms: later with more observers, and later for strict observers than for relaxed ones. A command
+//! that has named its paths gets their changes at once (`node/send_queue.rs`).
 //!
 //! An idle observer skips its ticks until the next keep-alive or probe (`observer/driver/idle.rs`),
 //! and its mount while it has no read lease and no lock (`mount/hosted.rs`). The health monitor
