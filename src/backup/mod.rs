@@ -220,8 +220,9 @@ impl Backup {
         config: BackupConfig,
         key_file: PathBuf,
     ) -> Result<Arc<Backup>, Error> {
+        // The node's own session is also the mount's, which raises no events for its changes.
         let catalog =
-            Arc::new(catalog::TreeCatalog::new(replicas.cluster.clone(), replicas.bulk.clone()));
+            Arc::new(catalog::TreeCatalog::new(replicas.runs.clone(), replicas.bulk.clone()));
         let (client, root) = (replicas.runs.clone(), data.join("backup"));
         let (bulk, cluster) = (replicas.bulk.clone(), replicas.cluster.clone());
         let engine = Arc::new(RusticEngine);

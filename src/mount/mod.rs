@@ -115,6 +115,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use backup::is_snapshot_directory;
 pub(crate) use backup::spool::emptying::{Start, StoreFlag};
 pub(crate) use backup::spool::store_run::RunSnapshot;
 pub(crate) use backup::spool::store_runs::{Obstacle, OtherRun};

@@ -73,3 +73,8 @@ pub(super) fn is_loose_file(tree: &Tree, ino: Ino) -> bool {
         && tree.directory_of(ino).and_then(|it| tree.parent(it)) == Some(Ino::BACKUP_NODE)
         && tree.place(ino).is_some_and(|(parent, name)| is_loose_name(tree, parent, name))
 }
+
+/// Returns whether an inode number from `stat` is that of a directory in a node's `snapshots/`.
+pub(crate) fn is_snapshot_directory(inode: u64) -> bool {
+    matches!(snapshots::part(crate::tree::Ino(inode)), Some((_, snapshots::Part::Directory)))
+}

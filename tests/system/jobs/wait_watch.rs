@@ -88,6 +88,38 @@ fn a_claim_causes_a_local_event_and_leaks_no_descriptor() {
     });
 }
 
+/// W1, W7, W8: `a` stores the snapshots, and `b` does not.
+#[test]
+fn every_host_reports_snapshots_as_they_come_and_go() {
+    if !can_mount() {
+        return;
+    }
+    let script = r#"node=backup/node/n; mkdir $a/$node
+        back_up() { echo data | $k backup store n --at $a >&2; readlink $a/$node/snapshots/latest; }
+        first=$(back_up)
+
+        for host in $a $b; do
+            said=$t/${host##*/}
+            $k watch -ir $host/$node/snapshots >$said.all & soon grep $first $said.all
+            $k watch -i $host/$node/snapshots/latest >$said.latest & soon test -s $said.latest
+            $k wait $host/$node/snapshots --entries 2 & waits+=($!)
+            soon grep -r 'inotify wd:' /proc/$!/fdinfo
+        done
+        second=$(back_up)
+        for pid in ${waits[@]}; do wait $pid; done
+
+        for host in $a $b; do
+            said=$t/${host##*/}
+            soon grep "created .*/$second" $said.all; soon grep ^changed $said.latest
+        done
+        { $k backup forget n@$first --at $a; $k backup free n --yes --at $a; } >&2
+        for host in $a $b; do
+            said=$t/${host##*/}
+            soon grep "removed .*/$first" $said.all; grep -c /snapshots/2 $said.all
+        done"#;
+    assert_eq!(run_script(&Cluster::start(2), script), "3\n3");
+}
+
 fn read_output(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }

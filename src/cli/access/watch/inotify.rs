@@ -8,6 +8,7 @@ use super::{EntrySource, EntryState, Rescan, Resolution, WatchSource};
 use super::{is_gone, is_skippable, local_names};
 use crate::admin::find_mount::{LINKS_MAX, check_in_sight, is_dead_mount, xattr};
 use crate::cli::refused_mount;
+use crate::client::{ROLE_XATTR, Role};
 use crate::error::Error;
 use crate::mount::WATCHING_XATTR;
 use crate::procfs;
@@ -65,6 +66,13 @@ struct Watched {
     components: BTreeSet<OsString>,
     /// Whether this is the target of the watched path, or a directory below it.
     is_target: bool,
+}
+
+impl Watched {
+    /// Returns the rescan that covers this path and all of its entries.
+    fn rescan(&self) -> Rescan {
+        if self.components.is_empty() { Rescan::At(self.path.clone()) } else { Rescan::All }
+    }
 }
 
 impl InotifySource {
@@ -240,9 +248,10 @@ impl InotifySource {
         let watched = self.watched.get(&event.wd()).filter(|_| flags != ReadFlags::IGNORED)?;
         match event.file_name().map(|name| OsStr::from_bytes(name.to_bytes())) {
             Some(name) if watched.components.contains(name) => Some(Rescan::All),
+            // The event names a manifest, from which a directory and `latest` are derived.
+            Some(_) if has_snapshots(&watched.path) => Some(watched.rescan()),
             Some(name) => watched.is_target.then(|| Rescan::At(watched.path.join(name))),
-            None if !watched.components.is_empty() => Some(Rescan::All),
-            None => Some(Rescan::At(watched.path.clone())),
+            None => Some(watched.rescan()),
         }
     }
 
@@ -327,6 +336,12 @@ impl WatchSource for InotifySource {
 /// serves its old state, and sends no events if it catches up from a Raft snapshot.
 fn catch_up(mount: &Path) {
     let _ = File::open(mount).and_then(|root| root.sync_all());
+}
+
+/// Returns whether a directory is the `snapshots/` of a backup node.
+fn has_snapshots(directory: &Path) -> bool {
+    directory.ends_with("snapshots")
+        && xattr(directory, ROLE_XATTR).is_ok_and(|role| role == Role::Snapshots.name())
 }
 
 /// Returns the id and mount point of every keepfs mount on this host.

@@ -55,9 +55,10 @@ The command runs for one change at a time. Changes to a path while it runs are m
 event, so it may miss intermediate states but never the final one. This also holds across restarts
 of the daemon. A file is reported when its writer closes it, or after 5 seconds if it stays open.
 
-Watching a directory includes its entries; --recursive includes all levels. A rename is reported as
-a removal and a creation. Symbolic links are followed on the way to PATH but not below it. If such a
-link is replaced, all differences between its old and new target are reported.
+Watching a directory includes its entries; --recursive includes all levels, but reports a backup
+snapshot as one entry. A rename is reported as a removal and a creation. Symbolic links are followed
+on the way to PATH but not below it. If such a link is replaced, all differences between its old and
+new target are reported.
 
 A failed command is a problem in `keepfs status` until it succeeds or the watch ends. `keepfs
 watchers` lists the results of all hosts, and can wait for them.

@@ -4,6 +4,7 @@ use crate::admin::find_mount::is_dead_mount;
 use crate::cli::access::watch::{EntrySource, EntryState, is_skippable};
 use crate::cluster::watchers::{BACKUP_INODE, DIRECTORY, ROOT_INODE};
 use crate::error::Error;
+use crate::mount::is_snapshot_directory;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -98,7 +99,8 @@ impl WatchSnapshot {
     /// Returns a hash of the entries. It is the same on every host, and no later state has it
     /// again, except for [`NO_ENTRIES`].
     ///
-    /// That of the root leaves out `/backup`, whose snapshots appear without an event.
+    /// That of the root leaves out `/backup`. A mount shows a snapshot as a directory, and
+    /// `--cluster` as its manifest, so they would never agree.
     pub fn version(&self) -> u64 {
         let backup = Path::new("backup");
         let is_root = self.entries.get(backup).is_some_and(|it| it.state.inode == BACKUP_INODE);
@@ -213,7 +215,9 @@ impl WatchSnapshot {
             };
 
             let mut listing = Listing::None;
-            let is_listed = (is_top || self.recursive) && !self.skipped.contains(&state.inode);
+            // A backup snapshot never changes, and may have millions of files.
+            let descends = self.recursive && !is_snapshot_directory(state.inode);
+            let is_listed = (is_top || descends) && !self.skipped.contains(&state.inode);
             if state.is_directory && is_listed {
                 source.watch_below(&at)?;
                 match source.list(&at) {
