@@ -202,6 +202,7 @@ pub struct Backup {
     write_locks: Arc<WriteLocks>,
     metrics: Arc<Metrics>,
     overview: Arc<Overview>,
+    wake_reconciler: repair::wake_up::WakeUp,
     inspection: inspect::Inspection,
     threads: ThreadGroup,
     runs: Option<Arc<run::Runs>>,

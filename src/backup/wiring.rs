@@ -26,6 +26,7 @@ use super::repair::rebuild::Rebuilder;
 use super::repair::reconciler::evict::Evictor;
 use super::repair::reconciler::{Reconciler, ReconcilerState};
 use super::repair::scrub::Scrubber;
+use super::repair::wake_up::WakeUp;
 use super::repository::Repositories;
 use super::repository::write_lock::WriteLocks;
 use super::restore::TargetOpener;
@@ -77,6 +78,8 @@ impl Backup {
             write_locks: Arc::default(),
             overview: Arc::default(),
             browse_cache: Arc::default(),
+            wake_reconciler: WakeUp::default(),
+            wake_mirror: WakeUp::default(),
             catalog,
             peers,
             repositories,
@@ -113,6 +116,7 @@ impl Backup {
             write_locks: wiring.write_locks,
             metrics: wiring.metrics,
             overview: wiring.overview,
+            wake_reconciler: wiring.wake_reconciler,
             threads,
             runs: None,
             deleter: None,
@@ -175,6 +179,7 @@ impl Backup {
             overview: self.overview.clone(),
             location: config.location.clone(),
             bucket: config.bucket.as_ref().map(|bucket| bucket.url().to_owned()),
+            on_snapshot: config.bucket.is_some().then(|| self.wake_reconciler.clone()),
             key_file,
         }
     }
@@ -191,6 +196,8 @@ struct Wiring<'a> {
     metrics: Arc<Metrics>,
     overview: Arc<Overview>,
     browse_cache: Arc<BrowseCache>,
+    wake_reconciler: WakeUp,
+    wake_mirror: WakeUp,
     shutdown: Shutdown,
     threads: Spawner,
     cluster: Option<Arc<dyn Cluster>>,
@@ -319,6 +326,8 @@ impl Wiring<'_> {
             browse_cache: self.browse_cache.clone(),
             shutdown: self.shutdown.clone(),
             interval: self.config.catch_up,
+            wake_up: self.wake_reconciler.clone(),
+            mirror: self.wake_mirror.clone(),
             grace: self.config.grace,
             passwords,
             evictor: Evictor {
@@ -394,6 +403,7 @@ impl Wiring<'_> {
             metrics: self.metrics.clone(),
             shutdown: self.shutdown.clone(),
             interval: self.config.catch_up,
+            wake_up: self.wake_mirror.clone(),
             grace: self.config.grace,
             scrub_period: self.config.scrub,
             bucket,

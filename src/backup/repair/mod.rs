@@ -9,4 +9,5 @@ pub mod rebuild;
 pub(crate) mod reconciler;
 mod rotation;
 pub(crate) mod scrub;
+pub(crate) mod wake_up;
 mod whole_snapshots;

@@ -50,6 +50,7 @@ use super::ingest::stream::StreamIngest;
 use super::passwords::Passwords;
 use super::read::verify::Verifier;
 use super::repair::overview::Overview;
+use super::repair::wake_up::WakeUp;
 use super::repository::write_lock::WriteLocks;
 use super::restore::{Target, TargetOpener};
 use super::strategy::task::Task;
@@ -108,6 +109,8 @@ pub(crate) struct RunsConfig {
     pub location: String,
     /// The URL of this replica's bucket.
     pub bucket: Option<String>,
+    /// What a new snapshot of any node wakes.
+    pub on_snapshot: Option<WakeUp>,
     /// The cluster's key file, which is never backed up.
     pub key_file: PathBuf,
 }
@@ -143,7 +146,8 @@ impl Runs {
         let backup_dir = BackupDir::with_shutdown(cluster, threads.shutdown().receiver().clone());
         let watched = Arc::<WatchSet>::default();
         let wake = sender.clone();
-        watch::start(&threads, &backup_dir, watched.clone(), move |concern| {
+        let on_snapshot = config.on_snapshot.clone();
+        watch::start(&threads, &backup_dir, watched.clone(), on_snapshot, move |concern| {
             drop(wake.send(Message::Changed(concern)))
         })?;
         let wake = sender.clone();

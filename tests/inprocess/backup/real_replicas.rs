@@ -6,6 +6,7 @@ use crate::support::node;
 use keepfs::backup::catalog::{Catalog, TreeCatalog};
 use keepfs::backup::model::manifest::{Manifest, Verified};
 use keepfs::backup::transfer::peers::{Peer, Replicas};
+use keepfs::backup::transfer::s3::Bucket;
 use keepfs::backup::{Backup, BackupConfig};
 use keepfs::backup_api::streams::StreamStore;
 use keepfs::cluster::Cluster as _;
@@ -43,6 +44,17 @@ fn start_with(
     number: usize,
     timeout: Duration,
 ) -> Replica {
+    let backups = BackupConfig { catch_up: Duration::from_millis(100), ..BackupConfig::default() };
+    start_configured(root, members, number, timeout, backups)
+}
+
+fn start_configured(
+    root: &Path,
+    members: &[(String, String)],
+    number: usize,
+    timeout: Duration,
+    backups: BackupConfig,
+) -> Replica {
     let (name, _) = &members[number];
     let data = root.join(name);
     std::fs::create_dir_all(&data).unwrap();
@@ -58,11 +70,7 @@ fn start_with(
         runs: Arc::new(node.attach(keepfs::backup::run::CLIENT)),
         bulk: node.bulk().clone(),
     };
-    let backup = Backup::start(
-        replicas,
-        node.data(),
-        BackupConfig { catch_up: Duration::from_millis(100), ..BackupConfig::default() },
-    );
+    let backup = Backup::start(replicas, node.data(), backups);
     Replica { node, backup: backup.unwrap() }
 }
 
@@ -216,4 +224,29 @@ fn the_last_replica_stops_without_waiting_for_a_quorum() {
     last.backup.check("/backup/strategy/nightly", b"nonsense", Box::new(drop));
     let stopping = std::thread::spawn(move || drop(last));
     eventually("the replica has stopped", || stopping.is_finished());
+}
+
+/// No timer fires during this test. `b` stores the snapshot, and `a` uploads it.
+#[test]
+fn a_new_snapshot_starts_its_copy_to_the_bucket() {
+    let directory = tempfile::tempdir().unwrap();
+    let members = free_addresses();
+    let bucket = directory.path().join("bucket");
+    std::fs::create_dir_all(bucket.join("repository")).unwrap();
+
+    let start = |number| {
+        let bucket = Some(Arc::new(Bucket::new(bucket.to_str().unwrap(), None).unwrap()));
+        let catch_up = Duration::from_secs(3600);
+        let backups = BackupConfig { catch_up, bucket, ..BackupConfig::default() };
+        start_configured(directory.path(), &members, number, Duration::from_secs(30), backups)
+    };
+    let replicas = [0, 1, 2].map(start);
+    register(&replicas[0].node, "web1");
+
+    write(&replicas[1], b"content");
+    let name = &replicas[1].catalog().snapshots("web1").unwrap()[0];
+    let manifest = Manifest::from_json(&replicas[1].catalog().manifest("web1", name).unwrap());
+    let Manifest { repository, snapshot, .. } = manifest.unwrap();
+    let uploaded = bucket.join(format!("repository/{repository}/snapshots/{snapshot}"));
+    eventually("the bucket has the snapshot", || uploaded.exists());
 }

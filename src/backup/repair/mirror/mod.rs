@@ -16,6 +16,7 @@ mod sync;
 mod writer;
 
 use super::rotation::Rotation;
+use super::wake_up::{Cause, WakeUp};
 use crate::backup::catalog::Catalog;
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, RepositoryFile};
@@ -58,6 +59,8 @@ pub struct Mirror {
     pub shutdown: Shutdown,
     /// The shortest pause between rounds.
     pub interval: Duration,
+    /// Has the new snapshots queued between two rounds.
+    pub wake_up: WakeUp,
     /// The grace period.
     pub grace: Duration,
     /// How long the verification of a file stays valid.
@@ -108,22 +111,30 @@ impl Mirror {
 
             let mut last_writer = None;
             let mut rotation = Rotation::default();
-            while self.shutdown.sleep(self.interval) {
+            let mut last_round = Instant::now();
+            let pause = |last_round: Instant| self.interval.saturating_sub(last_round.elapsed());
+            while let Some(cause) = self.wake_up.sleep(&self.shutdown, pause(last_round)) {
                 let writer = self.writer();
                 if std::mem::replace(&mut last_writer, writer) != writer {
                     self.last.lock().clear();
                 }
 
                 self.last.lock().retain(|node, _| self.catalog.is_registered(node));
-                self.probe();
-                self.queue_nodes(&mut rotation, &queue);
+                if cause == Cause::Event {
+                    self.queue_new_snapshots(&queue);
+                }
+                if pause(last_round).is_zero() {
+                    self.probe();
+                    self.queue_nodes(&mut rotation, &queue);
+                    last_round = Instant::now();
+                }
             }
         });
     }
 
     /// Queues the nodes that have a new snapshot or are due, and some others to look for changes.
     fn queue_nodes(&self, rotation: &mut Rotation, queue: &Sender<String>) {
-        let is_passive = self.cluster.is_some() && self.writer().is_none();
+        let is_passive = self.is_passive();
         let replicas = self.placer.places();
         let nodes = self.overview.local_copies();
         rotation.advance(nodes.len());
@@ -134,19 +145,60 @@ impl Mirror {
             let is_current = self.last.lock().get(&node).is_some_and(is_current);
             let files = self.last.lock().get(&node).map_or(0, |it| it.objects.len());
 
-            let yields = || replicas.iter().any(|other| self.yields_to(other, &node, &local));
-            if is_passive || local.elsewhere || yields() {
+            if is_passive || self.is_for_others(&replicas, &node, &local) {
                 self.last.lock().remove(&node);
                 local.bucket.inspect(|_| self.overview.set_bucket(&node, None));
             } else if local.bucket.is_none() {
                 // Announce one round before starting, so that other replicas can yield.
                 self.overview.set_bucket(&node, Some(self.empty_status()));
-            } else if (!is_current || rotation.includes(position, files))
-                && self.queued.lock().insert(node.clone())
-            {
-                let _ = queue.send(node);
+            } else if !is_current || rotation.includes(position, files) {
+                self.enqueue(node, queue);
             }
         }
+    }
+
+    /// Queues the nodes that have a new snapshot. One that this replica does not mirror yet is left
+    /// to the rounds if another replica mirrors it, or could take precedence.
+    fn queue_new_snapshots(&self, queue: &Sender<String>) {
+        if self.is_passive() {
+            return;
+        }
+
+        let replicas = self.placer.places();
+        let me = self.peers.me().name;
+        let is_rival = |other: &Location, node: &str| {
+            let mirrors = other.has.get(node).is_some_and(|copy| copy.bucket.is_some());
+            other.is_here && other.peer.name != me && (mirrors || other.peer.name < me)
+        };
+
+        for (node, local) in self.overview.local_copies() {
+            let is_new = self.last.lock().get(&node).map(|last| last.state.0 != local.snapshot);
+            let is_due = is_new.unwrap_or_else(|| !replicas.iter().any(|it| is_rival(it, &node)));
+            if !is_due || self.is_for_others(&replicas, &node, &local) {
+                continue;
+            }
+
+            if local.bucket.is_none() {
+                self.overview.set_bucket(&node, Some(self.empty_status()));
+            }
+            self.enqueue(node, queue);
+        }
+    }
+
+    fn enqueue(&self, node: String, queue: &Sender<String>) {
+        if self.queued.lock().insert(node.clone()) {
+            let _ = queue.send(node);
+        }
+    }
+
+    /// Returns whether this cluster writes nothing to the bucket.
+    fn is_passive(&self) -> bool {
+        self.cluster.is_some() && self.writer().is_none()
+    }
+
+    /// Returns whether it is for other replicas to mirror `node`.
+    fn is_for_others(&self, replicas: &[Location], node: &str, local: &CopyStatus) -> bool {
+        local.elsewhere || replicas.iter().any(|other| self.yields_to(other, node, local))
     }
 
     fn writer(&self) -> Option<Writer> {

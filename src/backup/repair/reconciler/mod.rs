@@ -5,6 +5,8 @@
 //! recomputes their placement. A holder fetches the files that it missed or lost, moves the
 //! recorded snapshots that it has whole out of `pending/`, and updates the sidecar. A copy that
 //! belongs on other replicas is evicted after the grace period.
+//!
+//! On a replica with a bucket, a new snapshot starts a round, and that round wakes the mirror.
 
 pub(crate) mod evict;
 mod pending_snapshots;
@@ -15,6 +17,7 @@ use self::pending_snapshots::PendingSnapshots;
 use self::snapshots::Checks;
 use super::overview::{Overview, ReconcileStatus};
 use super::rotation::Rotation;
+use super::wake_up::{Cause, WakeUp};
 use crate::backup::catalog::{Catalog, sidecar};
 use crate::backup::engine::Engine;
 use crate::backup::file_id::{FileId, FileKind};
@@ -65,8 +68,10 @@ pub struct Reconciler {
     pub metrics: Arc<Metrics>,
     pub browse_cache: Arc<BrowseCache>,
     pub shutdown: Shutdown,
-    /// The shortest pause between rounds.
+    /// The shortest pause between rounds that nothing starts early.
     pub interval: Duration,
+    pub wake_up: WakeUp,
+    pub mirror: WakeUp,
     /// The grace period.
     pub grace: Duration,
     pub evictor: Evictor,
@@ -162,15 +167,23 @@ impl Reconciler {
     pub fn run(shared: &Mutex<Reconciler>) {
         let shutdown = shared.lock().shutdown.clone();
         let interval = shared.lock().interval;
-        let mut pause = interval;
-        while shutdown.sleep(pause) {
+        let wake_up = shared.lock().wake_up.clone();
+
+        // No event shortens the rest, so it bounds the CPU time at any rate of snapshots.
+        let mut rest = Duration::ZERO;
+        while shutdown.sleep(rest)
+            && let Some(cause) = wake_up.sleep(&shutdown, interval.saturating_sub(rest))
+        {
             let mut reconciler = shared.lock();
             let began = cpu_time();
             reconciler.round();
             reconciler.browse_cache.let_go_of_idle();
+            if cause == Cause::Event {
+                reconciler.mirror.wake();
+            }
 
             let factor = if reconciler.state.is_behind { 0 } else { PAUSE_FACTOR };
-            pause = ((cpu_time() - began) * factor).clamp(interval, interval * MAX_PAUSE_INTERVALS);
+            rest = ((cpu_time() - began) * factor).min(interval * MAX_PAUSE_INTERVALS);
         }
 
         let reconciler = shared.lock();

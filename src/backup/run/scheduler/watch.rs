@@ -1,13 +1,15 @@
-//! Filters the change feed and wakes the scheduler for the changes that concern it.
+//! Filters the change feed. It wakes the scheduler for the changes that concern it, and the
+//! reconciler for new snapshots.
 
+use crate::backup::repair::wake_up::WakeUp;
 use crate::backup::run::status::files::BackupDir;
-use crate::cluster::{CacheSubscriber, Event};
+use crate::cluster::{CacheSubscriber, Cluster, Event};
 use crate::error::Error;
-use crate::tree::{Batch, Change, Ino, SessionId};
+use crate::tree::{Batch, Change, Ino, Role, SessionId};
 use crate::util::threads::Spawner;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// What the scheduler must read again after a change.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,7 +99,27 @@ impl Watched {
 }
 
 /// A subscriber that caches nothing for readers, so writes never wait for it.
-struct PassiveSubscriber(Arc<WatchSet>);
+struct PassiveSubscriber {
+    watched: Arc<WatchSet>,
+    cluster: Weak<dyn Cluster>,
+    on_snapshot: Option<WakeUp>,
+}
+
+impl PassiveSubscriber {
+    fn announce_snapshots(&self, batch: &Batch) {
+        let Some(wake_up) = &self.on_snapshot else { return };
+        let Some(cluster) = self.cluster.upgrade() else { return };
+
+        let role = |directory: &Ino| cluster.tree().attributes(*directory).map(|it| it.role);
+        let is_snapshot = |change: &Change| match change {
+            Change::Added { parent, .. } => role(parent) == Some(Role::Snapshots),
+            _ => false,
+        };
+        if batch.applied.iter().flat_map(|applied| &applied.changes).any(is_snapshot) {
+            wake_up.wake();
+        }
+    }
+}
 
 impl CacheSubscriber for PassiveSubscriber {
     fn is_untouched_by(&self, _batch: &Batch) -> bool {
@@ -105,7 +127,11 @@ impl CacheSubscriber for PassiveSubscriber {
     }
 
     fn takes(&self, batch: &Batch) -> bool {
-        self.0.touched_by(batch).is_empty()
+        let is_taken = self.watched.touched_by(batch).is_empty();
+        if is_taken {
+            self.announce_snapshots(batch);
+        }
+        is_taken
     }
 }
 
@@ -115,9 +141,12 @@ pub fn start(
     threads: &Spawner,
     backup_dir: &BackupDir,
     watched: Arc<WatchSet>,
+    on_snapshot: Option<WakeUp>,
     wake: impl Fn(Concern) + Send + 'static,
 ) -> Result<(), Error> {
-    let reader = backup_dir.0.subscribe(Some(Arc::new(PassiveSubscriber(Arc::clone(&watched)))));
+    let cluster = Arc::downgrade(&backup_dir.0);
+    let subscriber = Arc::new(PassiveSubscriber { watched, cluster, on_snapshot });
+    let reader = backup_dir.0.subscribe(Some(subscriber.clone()));
     let closer = reader.closer();
     threads.on_stop(move || closer.close());
 
@@ -130,7 +159,8 @@ pub fn start(
                 continue;
             };
             cluster.made_visible(batch.last);
-            watched.touched_by(&batch).into_iter().for_each(&wake);
+            subscriber.watched.touched_by(&batch).into_iter().for_each(&wake);
+            subscriber.announce_snapshots(&batch);
         }
     })?;
     Ok(())

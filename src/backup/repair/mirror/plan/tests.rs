@@ -323,6 +323,7 @@ impl Site {
             metrics: Arc::default(),
             shutdown: Shutdown::current(),
             interval: Duration::MAX,
+            wake_up: Default::default(),
             grace: self.grace,
             scrub_period: Duration::MAX,
             bucket: Arc::new(Bucket::new(bucket.to_str().unwrap(), None).unwrap()),
