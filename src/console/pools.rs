@@ -4,7 +4,7 @@
 //! holds the tree's lock, and would then delay writes.
 
 use super::error::ApiError;
-use rustix::time::{ClockId, clock_gettime};
+use crate::util::clock::thread_cpu_time;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -81,8 +81,4 @@ impl Pool {
         });
         task.await.map_err(|error| ApiError::Internal(error.to_string()))?
     }
-}
-
-fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -14,7 +14,7 @@ use super::likely_watchers::LikelyWatchers;
 use crate::cluster::clock;
 use crate::procfs::{self, Process};
 use crate::tree::Ino;
-use rustix::time::{ClockId, clock_gettime};
+use crate::util::clock::thread_cpu_time;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
@@ -236,13 +236,6 @@ impl WatchSet {
             None => self.everything = true,
         }
     }
-}
-
-/// Returns this thread's CPU time. On a busy host, elapsed time does not reflect the cost of a
-/// scan.
-fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 
 /// Returns a process's watches on `device`. Empty if the process has exited or cannot be inspected.

@@ -16,8 +16,8 @@ use super::waiters::{Wait, WaitOutcome, WaiterId, WaiterInfo, Waiters};
 use crate::procfs::processes::{
     Interruption, has_termination_signal, interruption, is_alive, is_being_killed,
 };
+use crate::util::clock::thread_cpu_time;
 use crate::util::threads::{SpawnError, Spawner};
-use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,19 +42,15 @@ pub fn start(threads: &Spawner, waiters: Arc<Waiters>) -> Result<(), SpawnError>
             let mut deadlines = Deadlines::of(&watched);
             deadlines.expire(&waiters);
             if Instant::now() >= next_scan {
-                let began = cpu_time();
+                let began = thread_cpu_time();
                 suspects = scan(&waiters, &watched, &suspects, &mut deadlines);
-                next_scan = Instant::now() + cpu_time().saturating_sub(began) * REST_FACTOR;
+                next_scan = Instant::now() + thread_cpu_time().saturating_sub(began) * REST_FACTOR;
             }
             pause = next_scan
                 .saturating_duration_since(Instant::now())
                 .clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
         }
     })
-}
-
-fn cpu_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// The waits that have a deadline, the earliest last.
