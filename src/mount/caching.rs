@@ -7,7 +7,7 @@ use crate::mount::MountCore;
 use crate::mount::backup::is_loose_name;
 use crate::mount::kernel::Pages;
 use crate::mount::kernel::attr::{self, GENERATION, TTL, TTL_BRIEF, TTL_NONE};
-use crate::procfs::mountinfo;
+use crate::procfs::submounts::Submounts;
 use crate::tree::{Attributes, Ino, Tree};
 use fuser::ReplyEntry;
 use parking_lot::RwLockReadGuard;
@@ -113,8 +113,7 @@ impl MountCore {
     /// Invalidates all entries without blocking. Returns `false` if the kernel cannot, or if that
     /// would detach a submount.
     pub(super) fn try_invalidate_all_entries(&self) -> bool {
-        let has_submounts = |device: &String| !mountinfo::submount_paths(device).is_empty();
-        !self.channel.device.get().is_some_and(has_submounts)
+        Submounts::new(self.channel.device.get()).is_ok_and(|mut it| it.paths().is_empty())
             && self
                 .channel
                 .kernel

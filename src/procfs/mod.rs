@@ -87,6 +87,14 @@ pub fn mount_table(id: u32) -> Vec<u8> {
     fs::read(format!("/proc/{id}/mountinfo")).unwrap_or_default()
 }
 
+/// Returns the start of a [`mount_table`], which is much cheaper. It has the id of a mount, and so
+/// differs between namespaces.
+pub(crate) fn mount_table_start(id: u32) -> Option<[u8; 16]> {
+    let mut start = [0; 16];
+    fs::File::open(format!("/proc/{id}/mountinfo")).ok()?.read_exact(&mut start).ok()?;
+    Some(start)
+}
+
 /// Returns the [`mount_table`] of this process.
 pub fn own_mount_table() -> Vec<u8> {
     fs::read("/proc/self/mountinfo").unwrap_or_default()

@@ -70,13 +70,9 @@ pub fn is_read_only(device: &str) -> bool {
     all().iter().any(|mounted| mounted.device == device && mounted.read_only)
 }
 
-/// Returns the mount points inside the filesystem `device` (`MAJOR:MINOR`), as paths from its root.
-/// The kernel detaches such a mount when the dentry under it is invalidated.
-pub fn submount_paths(device: &str) -> Vec<PathBuf> {
-    submount_paths_in(&all(), device)
-}
-
-fn submount_paths_in(table: &[MountInfo], device: &str) -> Vec<PathBuf> {
+/// Returns the mount points of `table` inside the filesystem `device` (`MAJOR:MINOR`), as paths
+/// from its root.
+pub(super) fn submount_paths(table: &[MountInfo], device: &str) -> Vec<PathBuf> {
     let covered = table.iter().filter_map(|mounted| {
         let parent = table.iter().find(|below| below.id == mounted.parent)?;
         let rest = mounted.point.strip_prefix(&parent.point).ok()?;
@@ -171,7 +167,7 @@ mod tests {
             33 30 0:57 /a /srv rw - fuse.keepfs keepfs rw\n\
             34 33 0:61 / /srv/b rw - tmpfs none rw\n\
             35 30 0:62 / /mnt rw - tmpfs none rw\n";
-        let covered = submount_paths_in(&parse_table(table), "0:57");
+        let covered = submount_paths(&parse_table(table), "0:57");
         assert_eq!(covered, [Path::new("/a/tmp"), Path::new("/a/b")]);
     }
 

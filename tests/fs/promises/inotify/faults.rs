@@ -201,6 +201,32 @@ fn submounts_stay_mounted() {
     }
 }
 
+/// systemd hides a directory from a service in this way.
+#[test]
+fn a_submount_of_another_namespace_stays_mounted() {
+    if !can_mount() || !has_programs(&["mount", "nsenter", "unshare"]) || !is_root() {
+        return;
+    }
+    let cluster = HOST.cluster(2);
+    cluster.sh("mkdir -p $b/hidden/{secret,busy}; touch $b/hidden/secret/key");
+
+    let script = "mount -t tmpfs none $0; touch $0/cover; exec sleep 600";
+    let service = cluster.background(&format!(
+        "unshare -m --propagation slave sh -c '{script}' $b/hidden/secret & echo $! >$b.pid; wait"
+    ));
+    let inside = "nsenter -m -t $(cat $b.pid) ls $b/hidden/secret";
+    cluster.sh(&format!("until {inside} | grep cover; do sleep 0.1; done"));
+
+    let (remote, local) = (cluster.path(0, "hidden/busy"), cluster.path(1, "hidden/busy"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| churn_names(&remote, 1));
+        scope.spawn(|| churn_names(&local, 2));
+    });
+
+    assert_eq!(cluster.sh(inside), "cover");
+    drop(service);
+}
+
 /// On a busy host, a new name may be invalidated only after something is mounted on it.
 #[test]
 fn a_submount_survives_the_late_invalidation_of_its_name() {
