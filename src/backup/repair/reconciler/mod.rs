@@ -33,9 +33,9 @@ use crate::backup::store::grace::GraceTimers;
 use crate::backup::transfer::peers::{Location, Peers};
 use crate::backup::transfer::placement::Placer;
 use crate::error::Error;
+use crate::util::clock::thread_cpu_time;
 use crate::util::threads::Shutdown;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -121,10 +121,6 @@ struct RoundResult {
     lost: usize,
 }
 
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
 impl ReconcilerState {
     /// Loads the saved grace timers. `root` is `DATA/backup`.
     pub fn open(root: &Path) -> ReconcilerState {
@@ -175,7 +171,7 @@ impl Reconciler {
             && let Some(cause) = wake_up.sleep(&shutdown, interval.saturating_sub(rest))
         {
             let mut reconciler = shared.lock();
-            let began = cpu_time();
+            let began = thread_cpu_time();
             reconciler.round();
             reconciler.browse_cache.let_go_of_idle();
             if cause == Cause::Event {
@@ -183,7 +179,7 @@ impl Reconciler {
             }
 
             let factor = if reconciler.state.is_behind { 0 } else { PAUSE_FACTOR };
-            rest = ((cpu_time() - began) * factor).min(interval * MAX_PAUSE_INTERVALS);
+            rest = ((thread_cpu_time() - began) * factor).min(interval * MAX_PAUSE_INTERVALS);
         }
 
         let reconciler = shared.lock();
