@@ -12,8 +12,10 @@ use super::{job_files, lock};
 use crate::cli::access::TargetArgs;
 use crate::cli::print_error;
 use crate::error::Error;
+use crate::util::statvfs::statvfs;
+use rustix::fs::StatVfsMountFlags;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -109,7 +111,19 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
             Ok(false) => BACKOFF_MAX.min(backoff * 2),
             Err(error) => return Ok(ExitCode::from(crate::cli::report(&error, UNAVAILABLE))),
         };
+        if !args.site.is_remote() && is_read_only(&request.paths[0]) {
+            let path = request.paths[0].display();
+            print_error(format_args!("{path} is mounted read-only; restart this service"));
+            return Ok(ExitCode::from(UNAVAILABLE));
+        }
     }
+}
+
+/// Returns whether the file's mount is read-only, as it is for a hardened service that has lost the
+/// bind mount of its directory. Only a restart gives it a new one.
+fn is_read_only(file: &Path) -> bool {
+    let filesystem = file.parent().and_then(|directory| statvfs(directory).ok());
+    filesystem.is_some_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
 /// Fails if this user may not write the file. Waiting for the leadership would not change that.

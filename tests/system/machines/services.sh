@@ -15,6 +15,12 @@ push() { on web1 "echo $1 >/keep/app.conf"; soon grep -x $1 shared/app.conf; }
 both_run() { soon runs app; soon runs hardened; }
 both_run
 
+# A service that has lost the bind mount of /keep/elect gets a new one.
+leader=$(on web7 systemctl show -P MainPID hardened)
+on web7 "nsenter -m -t $leader umount -l /keep/elect; kill \$(pgrep -f '^/bin/sh /shared/job hardened')"
+soon on web7 "[ \$(systemctl show -P MainPID hardened) != $leader ]"
+both_run
+
 # A stop lasts, although the services restart.
 on web7 systemctl stop keepfs-mount
 sleep 5
