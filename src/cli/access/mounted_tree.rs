@@ -49,7 +49,7 @@ impl TreeAccess for MountedTree<'_> {
         at::is_missing(path)
     }
 
-    fn watch_only(&self, path: &Path, _: Detail) -> Result<Box<dyn WatchSource>, Error> {
+    fn watch(&self, path: &Path, _: Detail) -> Result<Box<dyn WatchSource>, Error> {
         Ok(Box::new(InotifySource::new(path)?))
     }
 

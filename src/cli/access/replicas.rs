@@ -51,7 +51,7 @@ impl TreeAccess for Replicas<'_> {
         lacks(self.fetch_way_to(path)) && lacks(self.fetch(path, Detail::Entry))
     }
 
-    fn watch_only(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error> {
+    fn watch(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error> {
         let remote = self.fetch(path, detail)?.warn_if_stale();
         remote.resolve(path)?;
         Ok(Box::new(RemoteSource::new(path, remote)))

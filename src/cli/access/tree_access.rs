@@ -22,10 +22,7 @@ pub trait TreeAccess {
     /// Returns whether `path` is known not to exist.
     fn is_missing(&self, path: &Path) -> bool;
     /// Returns a source of which no more than `detail` may be read.
-    fn watch_only(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error>;
-    fn watch(&self, path: &Path) -> Result<Box<dyn WatchSource>, Error> {
-        self.watch_only(path, Detail::Whole)
-    }
+    fn watch(&self, path: &Path, detail: Detail) -> Result<Box<dyn WatchSource>, Error>;
 
     /// Resolves an argument that need not exist any more. A final link stands for itself.
     fn find_past(&self, path: &Path) -> Result<PastPath, Error>;

@@ -79,7 +79,7 @@ fn wait(mut args: Args) -> Result<u8, Error> {
     args.try_lookups(limit, || args.site.resolve(&args.path).ok());
     args.path = limit.enforce(&give_up, || args.site.resolve(&args.path))?;
     let detail = args.wanted.detail();
-    let mut source = limit.enforce(&give_up, || args.site.tree().watch_only(&args.path, detail))?;
+    let mut source = limit.enforce(&give_up, || args.site.tree().watch(&args.path, detail))?;
 
     let code = wait_on(&mut *source, &args, limit, deadline)
         .unwrap_or_else(|error| crate::cli::report(&error, UNAVAILABLE));

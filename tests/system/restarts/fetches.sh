@@ -12,13 +12,17 @@ scoped=(--cluster "$(keepfs token --at o.data --write /top)" --state scoped --na
 squashed=(--cluster "$(keepfs token --at o.data --root-squash)" --state squashed --name squashed)
 reader=(--cluster "$(keepfs token --at o.data --read /top/data)" --state reader --name reader)
 sent() { awk '$1 == "lo:" { print $2 }' /proc/net/dev; }
+# Exits unless few bytes were sent since the count $2.
+took_little() {
+    local bytes=$(($(sent) - $2))
+    [ -n "$release" ] || ((bytes < 150000)) || { echo "$1 took $bytes bytes" >&2; exit 99; }
+}
 # Runs command $2, without a terminal, on the host whose options are in array $1.
 on() {
     local -n options=$1
     local before=$(sent) code=0
     env -u SUDO_UID setsid -w keepfs $2 "${options[@]}" "${@:3}" || code=$?
-    local bytes=$(($(sent) - before))
-    [ -n "$release" ] || ((bytes < 150000)) || { echo "${*:2} took $bytes bytes" >&2; exit 99; }
+    took_little "${*:2}" "$before"
     return $code
 }
 refuses() {
@@ -55,6 +59,14 @@ on all ls / >got; equal "$(xargs <got)" 'backup lock top'
 on reader ls /top >got; holds got data
 on reader ls /top/data >got; equal "$(xargs <got)" 'doomed large sub'
 on all rm -r /top/data/sub
+
+# So is what a watcher sees.
+before=$(sent)
+keepfs watch "${all[@]}" --initial /top/data >events & watcher=$!
+keepfs wait "${all[@]}" /top/data/late --timeout 60 & waiter=$!
+soon grep doomed events; took_little watch "$before"
+echo 1 >o/top/data/late; wait $waiter; soon grep late events
+rm o/top/data/late; soon grep 'removed.*late' events; kill $watcher
 
 # Links are followed, also to a directory with a role.
 mkdir o/top/{ephemeral,numbered,queue}

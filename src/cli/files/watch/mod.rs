@@ -20,6 +20,7 @@ use crate::cli::access::watchers::Place;
 use crate::cli::at;
 use crate::cli::jobs::runner::exit_code::{NOT_FOUND, NOT_RUN, UNAVAILABLE, code_of_child};
 use crate::cli::print_error;
+use crate::client::Detail;
 use crate::cluster::watchers::{self, Progress, Record};
 use crate::daemon::signals;
 use crate::error::Error;
@@ -127,7 +128,9 @@ fn watch(mut args: Args) -> Result<u8, Error> {
     args.path = args.site.resolve(&args.path)?;
     args.together |= args.quiet_period.is_some();
     let args = &args;
-    let mut source = args.site.tree().watch(&args.path)?;
+    // In an outline, each rename of a directory below the path would cost a new copy of it.
+    let detail = if args.recursive || args.if_changed { Detail::Whole } else { Detail::Listing };
+    let mut source = args.site.tree().watch(&args.path, detail)?;
     let place = (!args.argv.is_empty()).then(|| args.site.place_of(&args.path).ok()).flatten();
     let mut watch = Watch::start(args.recursive, place, &mut *source)?;
     match args.initial {
