@@ -216,9 +216,11 @@ impl Replicas<'_> {
             (_, Some(plan)) => plan,
         };
 
-        if let Some((top, detail)) = plan.needs().filter(|_| !request.action.is_read_only()) {
+        let (paths, detail) = plan.needs();
+        if !paths.is_empty() && !request.action.is_read_only() {
+            let needs = Needs::of(paths.into_iter().map(OsStr::from_bytes), detail);
             drop(remote);
-            remote = self.open_session(&Needs::of([OsStr::from_bytes(top)], detail))?;
+            remote = self.open_session(&needs)?;
         }
         let cluster = &**remote.files.cluster();
         let viewer = Viewer::without_mount(cluster, caller.clone());

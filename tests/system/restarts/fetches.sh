@@ -71,7 +71,8 @@ rm o/top/data/late; soon grep 'removed.*late' events; kill $watcher
 # Links are followed, also to a directory with a role.
 mkdir o/top/{ephemeral,numbered,queue}
 keepfs role o/top/ephemeral ephemeral; keepfs role o/top/numbered sequential
-keepfs role o/top/queue lock; touch o/top/queue/{z,a}
+keepfs role o/top/queue lock; setfattr -n user.keepfs.slots -v 2 o/top/queue
+touch o/top/queue/{z,a}
 ln -s ../top/wide o/top/current; ln -s ../ephemeral/f o/top/wide/link; ln -s loop o/top/loop
 on all put /top/current/f <<<2; holds h/top/wide/f 2
 on all cat /top/current/f >got; holds got 2

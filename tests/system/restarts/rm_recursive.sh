@@ -8,8 +8,8 @@ as_user() { setpriv --reuid 1000 --regid 1000 --clear-groups "$@"; }
 removals() {
     keepfs history --recursive --json "o/$1" | jq 'select(.operation == "remove").zxid' | uniq | wc -l
 }
-mkdir -p src/{.git,sub/deep}
-for file in f .git/HEAD sub/deep/{1..9}; do echo 1 >src/$file; done
+mkdir -p src/sub/deep
+for file in f sub/deep/{1..9}; do echo 1 >src/$file; done
 ln -s ../kept src/link
 
 for by in by_mount by_cluster; do

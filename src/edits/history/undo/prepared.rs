@@ -7,9 +7,10 @@ use super::planning::Plan;
 use super::report::Report;
 use crate::edits::graft::{ancestors, publish};
 use crate::tree::Zxid;
-use crate::tree::projection::Detail;
+use crate::tree::projection::{Detail, WANTED_PATHS_MAX};
 use bincode::config::standard;
 use bincode::{Decode, Encode};
+use std::collections::BTreeSet;
 
 #[derive(Encode, Decode)]
 pub(crate) struct Prepared {
@@ -41,14 +42,16 @@ impl Prepared {
         command == Some(publish::COMMAND)
     }
 
-    /// Returns the part of the tree that the commit looks at, or `None` if there are no edits.
-    pub fn needs(&self) -> Option<(&[u8], Detail)> {
-        let paths = || self.plan.edits.iter().map(|planned| &planned.edit.path[..]);
-        let first = paths().next()?;
-        let mut upward = [first].into_iter().chain(ancestors(first));
-        let top = upward.find(|top| paths().all(|path| is_at_or_below(path, top)))?;
-
+    /// Returns the paths that the commit looks at, and how much of them.
+    pub fn needs(&self) -> (Vec<&[u8]>, Detail) {
         // A publication is reverted by another, which compares the contents.
-        Some((top, if self.reverts_publication() { Detail::Whole } else { Detail::Names }))
+        let detail = if self.reverts_publication() { Detail::Whole } else { Detail::Entry };
+        let paths = BTreeSet::from_iter(self.plan.edits.iter().map(|it| &it.edit.path[..]));
+        let Some(&last) = paths.last().filter(|_| paths.len() > WANTED_PATHS_MAX) else {
+            return (Vec::from_iter(paths), detail);
+        };
+
+        let top = ancestors(last).find(|top| paths.iter().all(|path| is_at_or_below(path, top)));
+        (vec![top.unwrap_or_default()], detail.max(Detail::Names))
     }
 }
