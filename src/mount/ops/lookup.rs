@@ -40,6 +40,17 @@ impl Mount {
         if matches!(name, b"." | b"..") {
             return self.lookup_by_handle(parent, name, reply);
         }
+        self.lookup_in_directory(caller, parent, name, reply);
+    }
+
+    /// Looks up an ordinary name in a directory of the tree.
+    fn lookup_in_directory(
+        self: &Arc<Self>,
+        caller: Caller,
+        parent: Ino,
+        name: &[u8],
+        reply: ReplyEntry,
+    ) {
         let reply_lock = self.core.lock_replies();
         let tree = self.core.cluster.tree();
         if self.core.view.is_moved_out(parent, &tree) {
