@@ -2,11 +2,13 @@
 
 use super::model::progress::ProgressTracker;
 use crate::error::Error;
-use crate::procfs::processes;
+use crate::util::pidfd;
 use jiff::SignedDuration;
 use nix::unistd::{User, geteuid};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, kill_process_group, pidfd_open, test_kill_process_group,
+};
 use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
@@ -124,7 +126,7 @@ pub fn wait_with_timeout(
     limit: Option<Duration>,
 ) -> Result<Option<ExitStatus>, Error> {
     let (began, mut stopped) = (Instant::now(), None);
-    let pidfd = processes::pidfd(child.id()).ok();
+    let pidfd = pidfd_open(Pid::from_child(child), PidfdFlags::empty()).ok();
 
     loop {
         if progress.is_stopped() && stopped.get_or_insert_with(Instant::now).elapsed() >= stop_delay
@@ -134,7 +136,7 @@ pub fn wait_with_timeout(
         match child.try_wait().map_err(Error::file("wait for", "a command"))? {
             Some(status) => return Ok(Some(status)),
             None if limit.is_some_and(|limit| began.elapsed() >= limit) => return Ok(None),
-            None => _ = processes::wait_for_exit(pidfd.as_ref(), POLL_INTERVAL),
+            None => _ = pidfd::wait_for_exit(pidfd.as_ref(), POLL_INTERVAL),
         }
     }
 }

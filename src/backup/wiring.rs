@@ -64,13 +64,6 @@ impl Backup {
         let repositories = Repositories::open(root, config.scrub, peers.clone(), metrics.clone())?;
         config.bucket.iter().for_each(|bucket| bucket.attach(root));
         let repositories = Arc::new(repositories.with_bucket(config.bucket.clone()));
-        let service = peer_server::Service {
-            stores: repositories.stores.clone(),
-            metrics: metrics.clone(),
-            catalog: Arc::downgrade(&catalog),
-            repositories: Arc::downgrade(&repositories),
-        };
-        peers.serve(Arc::new(service));
         let threads = ThreadGroup::default();
         let wiring = Wiring {
             placer: Arc::new(Placer::new(catalog.clone(), peers.clone())),
@@ -89,6 +82,7 @@ impl Backup {
             cluster,
             config,
         };
+        wiring.peers.serve(Arc::new(wiring.peer_service()));
         let opener = Arc::new(wiring.target_opener());
         let verifier = Arc::new(wiring.verifier(opener.clone()));
         let committer = Arc::new(wiring.committer());
@@ -220,6 +214,15 @@ impl Wiring<'_> {
             self.threads.spawn_blocking("backup bucket", move || mirror.run())?;
         }
         Ok(())
+    }
+
+    fn peer_service(&self) -> peer_server::Service {
+        peer_server::Service {
+            stores: self.repositories.stores.clone(),
+            metrics: self.metrics.clone(),
+            catalog: Arc::downgrade(&self.catalog),
+            repositories: Arc::downgrade(&self.repositories),
+        }
     }
 
     fn target_opener(&self) -> TargetOpener {

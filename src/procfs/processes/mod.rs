@@ -9,12 +9,10 @@ mod ending;
 pub(crate) use ending::{Ending, ends_before_exec};
 
 use super::hidden;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 /// Maximum length of a command line shown in `.keepfs/locks`.
 const COMMAND_BYTES_MAX: usize = 256;
@@ -346,12 +344,6 @@ pub(crate) fn flags_of_open(thread: u32) -> Option<i32> {
 pub fn pidfd(process: u32) -> std::io::Result<OwnedFd> {
     let process = Pid::from_raw(process as i32).ok_or(Errno::SRCH)?;
     Ok(pidfd_open(process, PidfdFlags::empty())?)
-}
-
-/// Blocks until the process of `pidfd` has exited, or for `timeout`. Returns whether it has.
-pub(crate) fn wait_for_exit(pidfd: Option<&OwnedFd>, timeout: Duration) -> bool {
-    let mut fds = Vec::from_iter(pidfd.map(|pidfd| PollFd::new(pidfd, PollFlags::IN)));
-    poll(&mut fds, Timespec::try_from(timeout).ok().as_ref()).is_ok_and(|ready| ready > 0)
 }
 
 /// Returns the value of a `NAME:\tVALUE` line, as in `/proc/PID/status` and `/proc/PID/fdinfo/N`.

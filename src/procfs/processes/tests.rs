@@ -85,15 +85,3 @@ fn sigint_is_a_termination_signal_and_sigchld_is_not() {
     assert!(!with(&format!("ShdPnd:\t0000000000010000\n{caught}")));
     assert!(!with("ShdPnd:\t0000000000000002\nSigBlk:\t0\nSigIgn:\t0000000000000002\n"));
 }
-
-#[test]
-fn an_exit_ends_the_wait_for_it() {
-    let mut cat = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let pidfd = pidfd(cat.id()).unwrap();
-    assert!(!wait_for_exit(Some(&pidfd), Duration::from_millis(1)));
-    assert!(!wait_for_exit(None, Duration::from_millis(1)));
-
-    drop(cat.stdin.take());
-    assert!(wait_for_exit(Some(&pidfd), Duration::MAX));
-    assert!(cat.try_wait().unwrap().is_some());
-}

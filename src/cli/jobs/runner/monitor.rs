@@ -12,7 +12,7 @@ use super::signals::is_reload;
 use super::task::{JobHooks, Leftovers, Task};
 use crate::cli::print_error;
 use crate::procfs::processes;
-use crate::util::threads;
+use crate::util::{pidfd, threads};
 use nix::sys::signal::Signal;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::Pid;
@@ -228,7 +228,7 @@ impl<'a> JobMonitor<'a> {
 
         let timeout = sleep_time(now(), self.kill_at, self.lock_monitor.expires());
         if self.is_detached || self.watchdog_is_gone {
-            processes::wait_for_exit(self.pidfd.as_ref(), timeout);
+            pidfd::wait_for_exit(self.pidfd.as_ref(), timeout);
             return;
         }
         let mut fds = vec![PollFd::new(self.watchdog, PollFlags::IN)];
