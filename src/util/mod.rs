@@ -18,6 +18,7 @@ pub(crate) mod moment;
 pub(crate) mod oneshot;
 pub mod panics;
 pub(crate) mod pem;
+pub(crate) mod pidfd;
 pub mod prometheus;
 pub mod random;
 pub(crate) mod rules;
