@@ -12,19 +12,19 @@ pub(crate) fn wait_for_exit(pidfd: Option<&OwnedFd>, timeout: Duration) -> bool 
 
 #[cfg(test)]
 mod tests {
-use super::*;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use std::process::{Command, Stdio};
+    use super::*;
+    use rustix::process::{Pid, PidfdFlags, pidfd_open};
+    use std::process::{Command, Stdio};
 
-#[test]
-fn an_exit_ends_the_wait_for_it() {
-    let mut cat = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
-    let pidfd = pidfd_open(Pid::from_child(&cat), PidfdFlags::empty()).unwrap();
-    assert!(!wait_for_exit(Some(&pidfd), Duration::from_millis(1)));
-    assert!(!wait_for_exit(None, Duration::from_millis(1)));
+    #[test]
+    fn an_exit_ends_the_wait_for_it() {
+        let mut cat = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let pidfd = pidfd_open(Pid::from_child(&cat), PidfdFlags::empty()).unwrap();
+        assert!(!wait_for_exit(Some(&pidfd), Duration::from_millis(1)));
+        assert!(!wait_for_exit(None, Duration::from_millis(1)));
 
-    drop(cat.stdin.take());
-    assert!(wait_for_exit(Some(&pidfd), Duration::MAX));
-    assert!(cat.try_wait().unwrap().is_some());
-}
+        drop(cat.stdin.take());
+        assert!(wait_for_exit(Some(&pidfd), Duration::MAX));
+        assert!(cat.try_wait().unwrap().is_some());
+    }
 }

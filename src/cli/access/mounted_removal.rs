@@ -8,8 +8,10 @@ use crate::admin::find_mount;
 use crate::mount::history::requests;
 use crate::procfs::mountinfo;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::process::geteuid;
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// `path` must be absolute, and lead through no symbolic link.
@@ -33,17 +35,29 @@ fn check_allowed(top: &Path) -> io::Result<()> {
         return Err(ErrorKind::ResourceBusy.into());
     }
 
-    let check_writable =
-        |path: &Path| accessat(CWD, path, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS);
-    check_writable(top.parent().unwrap_or(top))?;
+    check_may_remove(top.parent().unwrap_or(top), is_own(&top.symlink_metadata()?))?;
 
     let mut pending = vec![top.to_owned()];
     while let Some(directory) = pending.pop() {
-        check_writable(&directory)?;
+        check_may_remove(&directory, false)?;
         for entry in fs::read_dir(&directory)? {
             let entry = entry?;
             pending.extend(entry.file_type()?.is_dir().then(|| entry.path()));
         }
     }
     Ok(())
+}
+
+/// `access` ignores the sticky bit, which holds even for root if it lacks `CAP_FOWNER`.
+fn check_may_remove(directory: &Path, owns_entry: bool) -> io::Result<()> {
+    let found = directory.metadata()?;
+    if found.mode() & libc::S_ISVTX != 0 && !is_own(&found) && !owns_entry {
+        return Err(ErrorKind::PermissionDenied.into());
+    }
+
+    Ok(accessat(CWD, directory, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS)?)
+}
+
+fn is_own(entry: &Metadata) -> bool {
+    entry.uid() == geteuid().as_raw()
 }

@@ -6,6 +6,8 @@ head -c 500000 /dev/urandom | tee src/data/{large,doomed,sub/large} >src/wide/la
 touch src/wide/"$(printf %0200d 0)"{1..800}
 echo 1 >src/wide/f
 keepfs publish src o/top >/dev/null
+# What `h` is sent of that must not count for the first command.
+soon holds h/top/wide/f 1
 
 all=(--cluster "$(keepfs token --role mount --at o.data)" --state all --name all)
 scoped=(--cluster "$(keepfs token --at o.data --write /top)" --state scoped --name scoped)

@@ -45,8 +45,12 @@ own foreign; chown 0:0 o/shared/foreign/sub/deep; chmod 733 o/shared/foreign/sub
 own sticky; chown -R 0:0 o/shared/sticky/sub/deep; chmod 1777 o/shared/sticky/sub/deep
 for name in closed foreign; do fails_with denied as_user keepfs rm -r h/shared/$name; done
 fails_with 'not permitted' as_user keepfs rm -r h/shared/sticky
+own capped; as_user chmod 1777 h/shared/capped/sub/deep
+fails_with 'not permitted' setpriv --bounding-set -fowner keepfs rm -r h/shared/capped
 
 own mounted; mount --bind -o ro h/shared/mounted/sub h/shared/mounted/sub
 fails_with Read-only keepfs rm -r h/shared/mounted
 umount h/shared/mounted/sub
-for name in closed foreign sticky mounted; do equal "$(ls o/shared/$name/sub/deep | wc -l)" 9; done
+for name in closed foreign sticky capped mounted; do
+    equal "$(ls o/shared/$name/sub/deep | wc -l)" 9
+done
