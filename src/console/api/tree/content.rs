@@ -53,7 +53,7 @@ struct Content<'a> {
 /// | `revision` | The value to pass to an edit |
 pub(super) fn content(call: &Call) -> Reply {
     let PathQuery { path } = call.query()?;
-    let view = View::live(call);
+    let view = View::live(call, &path);
     let ino = view.open_file(&path)?;
     // The extra bytes complete a character that crosses the limit.
     let bytes = view.tree.read_unmarked(ino, 0, TEXT_BYTES_MAX + 4)?;

@@ -93,7 +93,7 @@ struct Grant {
 ///   omitted.
 pub(super) fn stat(call: &Call) -> Reply {
     let PathQuery { path } = call.query()?;
-    let view = View::live(call);
+    let view = View::live(call, &path);
     let (tree, inode) = (&view.tree, view.find(&path)?);
     let readable = Some(inode.ino).filter(|ino| view.may_read(*ino));
     let stat = Stat {

@@ -13,7 +13,8 @@ use std::ops::Deref;
 const PATH_BYTES_MAX: usize = ZNODE_PATH_BYTES_MAX;
 const ROWS_DEFAULT: usize = 100;
 pub(super) const ROWS_MAX: usize = 1000;
-/// The largest directory and file that are read while writers wait for the tree.
+/// The deepest path, and the largest directory and file, that are read while writers wait.
+const LIVE_DEPTH_MAX: usize = 32;
 const LIVE_ENTRIES_MAX: u64 = 128;
 const LIVE_BYTES_MAX: u64 = 1 << 20;
 
@@ -92,14 +93,17 @@ impl<'a> View<'a> {
         View { tree: Box::new(call.tree()), is_admin: call.is_admin() }
     }
 
-    /// Returns a view of the live tree. Writers wait until it is dropped.
-    pub fn live(call: &'a Call) -> View<'a> {
+    /// Returns a view of the live tree, unless `path` is deep. Writers wait until it is dropped.
+    pub fn live(call: &'a Call, path: &TreePath) -> View<'a> {
+        if path.names().count() > LIVE_DEPTH_MAX {
+            return View::of(call);
+        }
         View { tree: Box::new(call.cluster().tree()), is_admin: call.is_admin() }
     }
 
     /// Returns a view for reading all of one file or directory: the live one if that is small.
     pub fn to_read(call: &'a Call, path: &TreePath) -> View<'a> {
-        let live = Some(View::live(call)).filter(|live| !live.is_large(path));
+        let live = Some(View::live(call, path)).filter(|live| !live.is_large(path));
         live.unwrap_or_else(|| View::of(call))
     }
 
