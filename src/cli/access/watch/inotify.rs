@@ -7,6 +7,7 @@
 use super::{EntrySource, EntryState, Rescan, Resolution, WatchSource};
 use super::{is_gone, is_skippable, local_names};
 use crate::admin::find_mount::{LINKS_MAX, check_in_sight, is_dead_mount, xattr};
+use crate::backup_api::snapshots::manifest_name;
 use crate::cli::refused_mount;
 use crate::client::{ROLE_XATTR, Role};
 use crate::error::Error;
@@ -69,9 +70,16 @@ struct Watched {
 }
 
 impl Watched {
-    /// Returns the rescan that covers this path and all of its entries.
-    fn rescan(&self) -> Rescan {
-        if self.components.is_empty() { Rescan::At(self.path.clone()) } else { Rescan::All }
+    /// Returns the rescan for an event in a node's `snapshots/`. That names a manifest, from which
+    /// a directory and `latest` are derived.
+    fn rescan_for_manifest(&self, manifest: &OsStr) -> Option<Rescan> {
+        let depends_on_it = |component: &OsString| {
+            component.to_str().and_then(manifest_name).is_none_or(|own| *manifest == *own)
+        };
+        if self.components.iter().any(depends_on_it) {
+            return Some(Rescan::All);
+        }
+        self.is_target.then(|| Rescan::At(self.path.clone()))
     }
 }
 
@@ -248,10 +256,10 @@ impl InotifySource {
         let watched = self.watched.get(&event.wd()).filter(|_| flags != ReadFlags::IGNORED)?;
         match event.file_name().map(|name| OsStr::from_bytes(name.to_bytes())) {
             Some(name) if watched.components.contains(name) => Some(Rescan::All),
-            // The event names a manifest, from which a directory and `latest` are derived.
-            Some(_) if has_snapshots(&watched.path) => Some(watched.rescan()),
+            Some(name) if has_snapshots(&watched.path) => watched.rescan_for_manifest(name),
             Some(name) => watched.is_target.then(|| Rescan::At(watched.path.join(name))),
-            None => Some(watched.rescan()),
+            None if !watched.components.is_empty() => Some(Rescan::All),
+            None => Some(Rescan::At(watched.path.clone())),
         }
     }
 
@@ -357,4 +365,19 @@ fn components(path: &Path) -> impl DoubleEndedIterator<Item = OsString> {
         Component::ParentDir => Some("..".into()),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_concerns_only_the_paths_through_its_snapshot_or_latest() {
+        let cases =
+            [("t-full-1", Some(Rescan::All)), ("latest", Some(Rescan::All)), ("t-full-2", None)];
+        for (component, expected) in cases {
+            let watched = Watched { components: [component.into()].into(), ..Watched::default() };
+            assert_eq!(watched.rescan_for_manifest("t-1".as_ref()), expected, "{component}");
+        }
+    }
 }
