@@ -98,8 +98,15 @@ impl Mirror {
             while let Some(node) =
                 self.shutdown.recv(&queued).filter(|_| !self.shutdown.is_stopping())
             {
+                let newest = || self.overview.local_copy(&node).and_then(|local| local.snapshot);
+                let before = newest();
                 self.sync_if_due(&node).unwrap_or_else(|error| self.report(&node, &error));
                 self.queued.lock().remove(&node);
+
+                // A snapshot that came meanwhile could not be queued.
+                if newest() != before {
+                    self.wake_up.wake();
+                }
             }
         };
 
