@@ -113,7 +113,7 @@ impl MountCore {
     /// Invalidates all entries without blocking. Returns `false` if the kernel cannot, or if that
     /// would detach a submount.
     pub(super) fn try_invalidate_all_entries(&self) -> bool {
-        Submounts::new(self.channel.device.get()).is_ok_and(|mut it| it.paths().is_empty())
+        Submounts::new(self.channel.device.get()).is_ok_and(|mut it| !it.exist())
             && self
                 .channel
                 .kernel

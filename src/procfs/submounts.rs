@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::HashSet;
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 const NO_WAIT: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
@@ -23,7 +23,7 @@ pub struct Submounts {
     /// The open mount table, polled for changes.
     table: File,
     device: Option<String>,
-    cached: Vec<PathBuf>,
+    own: Option<Vec<PathBuf>>,
     /// Those of other namespaces, and when they are searched for again.
     elsewhere: Vec<PathBuf>,
     next_search: Instant,
@@ -35,33 +35,37 @@ impl Submounts {
         Ok(Submounts {
             table: super::own_mount_table_changes()?,
             device: device.cloned(),
-            cached: Vec::new(),
+            own: None,
             elsewhere: Vec::new(),
             next_search: Instant::now(),
         })
     }
 
-    /// Returns the submounts' mount points, as paths from the filesystem root. Takes about a
-    /// microsecond, unless the mount table has changed or a search is due.
-    pub fn paths(&mut self) -> &[PathBuf] {
+    /// Returns the mount points in this namespace, as paths from the filesystem root. Takes about a
+    /// microsecond if the mount table has not changed since the last call.
+    pub fn own(&mut self) -> &[PathBuf] {
         let Some(device) = &self.device else { return &[] };
-        let is_due = Instant::now() >= self.next_search;
+        if has_changed(&self.table) {
+            self.own = None;
+        }
 
-        if is_due {
+        self.own.get_or_insert_with(|| mountinfo::submount_paths(&mountinfo::all(), device))
+    }
+
+    /// Returns the mount points in other namespaces, as of the last search.
+    pub fn elsewhere(&mut self) -> &[PathBuf] {
+        if let Some(device) = self.device.as_ref().filter(|_| Instant::now() >= self.next_search) {
             let began = thread_cpu_time();
             self.elsewhere = of_other_namespaces(device);
             self.next_search = Instant::now() + (thread_cpu_time() - began) * SEARCH_REUSE;
         }
-        if has_changed(&self.table) || is_due {
-            self.cached = mountinfo::submount_paths(&mountinfo::all(), device);
-            self.cached.extend_from_slice(&self.elsewhere);
-        }
-        &self.cached
+
+        &self.elsewhere
     }
 
-    /// Returns whether there is a submount at or below `path`.
-    pub fn touch(&mut self, path: &Path) -> bool {
-        self.paths().iter().any(|covered| covered.starts_with(path))
+    /// Returns whether any namespace has a submount.
+    pub fn exist(&mut self) -> bool {
+        !self.own().is_empty() || !self.elsewhere().is_empty()
     }
 }
 

@@ -9,6 +9,7 @@ use super::overlay::Overlay;
 use super::queue::{SYNTHETIC, SequencedEvent};
 use crate::tree::{Ino, Kind, Zxid};
 use crossbeam_channel::bounded;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -197,13 +198,21 @@ impl Replayer {
     /// Builds the overlay for an event, or returns `None` if the event must be skipped.
     ///
     /// Overriding an entry would detach the mounts at or below it. Above such a mount, only events
-    /// that need no overlay are delivered.
+    /// that need no overlay are delivered. A mount of another namespace costs no event: it gives
+    /// way if its name changes.
     fn build_overlay(&mut self, event: &Event, action: &Action) -> Option<Overlay> {
-        let mut paths = action.paths().map(actions::Path::absolute);
-        let Some(path) = paths.find(|path| self.submounts.touch(path)) else {
-            return Some(event.scene());
+        let covered = |mounts: &[PathBuf]| {
+            let mut paths = action.paths().map(actions::Path::absolute);
+            paths.find(|path| mounts.iter().any(|mount| mount.starts_with(path)))
         };
-        (!event.is_of_names() && !self.submounts.paths().contains(&path)).then(Overlay::default)
+
+        if let Some(path) = covered(self.submounts.own()) {
+            let is_mount_point = self.submounts.own().contains(&path);
+            return (!event.is_of_names() && !is_mount_point).then(Overlay::default);
+        }
+
+        let spares_mount = !event.is_of_names() && covered(self.submounts.elsewhere()).is_some();
+        Some(if spares_mount { Overlay::default() } else { event.scene() })
     }
 
     /// Returns the part of an event that is still valid, and the current bindings of its entries.

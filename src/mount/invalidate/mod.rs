@@ -396,7 +396,7 @@ impl Invalidator {
     /// Invalidates all entries. Also fails with `Unsupported` if that would detach a filesystem
     /// mounted inside this one.
     fn invalidate_all_entries(&mut self) -> io::Result<()> {
-        if !self.submounts.paths().is_empty() {
+        if self.submounts.exist() {
             return Err(ErrorKind::Unsupported.into());
         }
         self.mount.core.cache.dir_locks.contest(|| self.kernel.invalidate_all_entries())

@@ -209,6 +209,9 @@ fn a_submount_of_another_namespace_stays_mounted() {
     }
     let cluster = HOST.cluster(2);
     cluster.sh("mkdir -p $b/hidden/{secret,busy}; touch $b/hidden/secret/key");
+    let mut watcher = Watcher::new(&[&cluster.path(1, "hidden")]);
+    cluster.sh("touch $a/hidden/begin");
+    watcher.expect_events(&["CREATE begin"]);
 
     let script = "mount -t tmpfs none $0; touch $0/cover; exec sleep 600";
     let service = cluster.background(&format!(
@@ -223,6 +226,11 @@ fn a_submount_of_another_namespace_stays_mounted() {
         scope.spawn(|| churn_names(&local, 2));
     });
 
+    assert_eq!(cluster.sh(inside), "cover");
+
+    // The host's watchers lose no event for it.
+    cluster.sh("chmod 700 $a/hidden/secret");
+    watcher.expect_events(&["ATTRIB,ISDIR secret"]);
     assert_eq!(cluster.sh(inside), "cover");
     drop(service);
 }
