@@ -122,7 +122,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
 /// Returns whether the file's mount is read-only, as it is for a hardened service that has lost the
 /// bind mount of its directory. Only a restart gives it a new one.
 fn is_read_only(file: &Path) -> bool {
-    let filesystem = file.parent().and_then(|directory| statvfs(directory).ok());
+    let filesystem = file.ancestors().take(2).find_map(|path| statvfs(path).ok());
     filesystem.is_some_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
