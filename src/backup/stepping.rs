@@ -2,7 +2,7 @@
 
 use super::catalog::{Catalog, TreeCatalog};
 use super::engine::Engine;
-use super::gc::prune::Outcome;
+use super::gc::prune::{Outcome, Repack};
 use super::recovery::offline::OfflineCluster;
 use super::transfer::peers::{Peers, Replicas};
 use super::{Backup, BackupConfig, strategy};
@@ -46,7 +46,9 @@ impl Backup {
 
         // A prune reads packs that another replica's prune may have made obsolete meanwhile.
         let _pause = self.write_locks.pause_gc(node);
-        self.pruner.prune(node, &rules, &TrustedHosts::default(), true).map(|(outcome, _)| outcome)
+        self.pruner
+            .prune(node, &rules, &TrustedHosts::default(), Repack::Sparse)
+            .map(|(outcome, _)| outcome)
     }
 
     /// Does what `keepfs backup accept NODE` does.

@@ -107,10 +107,11 @@ impl Engine for CatchPanics {
         &self,
         repository: &Arc<Repository>,
         snapshots: &[FileId],
+        purged: &[FileId],
         obsolete: &BTreeSet<FileId>,
         observer: Option<Arc<dyn WriteObserver>>,
     ) -> Result<PrunePlan, Error> {
-        catch_panic(|| self.0.slim(repository, snapshots, obsolete, observer))
+        catch_panic(|| self.0.slim(repository, snapshots, purged, obsolete, observer))
     }
 
     fn revive(

@@ -258,8 +258,9 @@ pub trait Engine: Send + Sync {
 
     /// Prunes: repacks and writes new indexes without the blobs that none of `snapshots` needs.
     ///
-    /// `obsolete` are the indexes that earlier prunes replaced. Deletes nothing. Without an
-    /// observer this is a dry run, which also writes nothing.
+    /// A pack does not stay if it has such a blob of a `purged` snapshot. `obsolete` are the
+    /// indexes that earlier prunes replaced. Deletes nothing. Without an observer this is a dry
+    /// run, which also writes nothing.
     ///
     /// # Errors
     /// Fails if a snapshot's trees cannot be read, so that its blobs are unknown.
@@ -267,6 +268,7 @@ pub trait Engine: Send + Sync {
         &self,
         _repository: &Arc<Repository>,
         _snapshots: &[FileId],
+        _purged: &[FileId],
         _obsolete: &BTreeSet<FileId>,
         _observer: Option<Arc<dyn WriteObserver>>,
     ) -> Result<PrunePlan, Error> {

@@ -54,6 +54,18 @@ pub struct Outcome {
     pub leaner: Option<PrunePlan>,
 }
 
+/// Which packs a prune rewrites.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Repack {
+    /// None, unless files are lost.
+    AfterLosses,
+    /// Those that are mostly unused.
+    Sparse,
+    /// Also those with any data that only forgotten snapshots have. That can copy much more than it
+    /// frees, so it is for a caller that deletes the old packs at once.
+    Forgotten,
+}
+
 /// Applies retention rules and prunes, for the nodes that this replica owns.
 pub struct Pruner {
     pub catalog: Arc<dyn Catalog>,
@@ -69,8 +81,8 @@ pub struct Pruner {
 }
 
 impl Pruner {
-    /// Applies a node's retention rules, and prunes if `repack` is set or files are lost. Pruning
-    /// reads the trees of all snapshots.
+    /// Applies a node's retention rules, and prunes as `repack` says. Pruning reads the trees of
+    /// all snapshots.
     ///
     /// Also returns the unused data that could not be freed for lack of space.
     pub fn prune(
@@ -78,7 +90,7 @@ impl Pruner {
         node: &str,
         rules: &[Task],
         trusted: &TrustedHosts,
-        repack: bool,
+        repack: Repack,
     ) -> Result<(Outcome, Option<DeferredRepack>), Error> {
         self.verify_newest(node)?;
         let plan = RetentionPlan::new(rules, candidates(&*self.catalog, node, trusted)?);
@@ -87,11 +99,11 @@ impl Pruner {
         self.mark_for_deletion(node, &plan, now, &mut outcome)?;
         outcome.gone = self.forget_expired(node, now)?;
         let mut deferred = None;
-        if (repack || self.has_losses(node)?)
+        if (repack != Repack::AfterLosses || self.has_losses(node)?)
             && let Some(repository) = self.repositories.of_host(node, &*self.catalog)?
         {
             let prune_plan;
-            (prune_plan, deferred) = self.rewrite_indexes(node, &repository, now)?;
+            (prune_plan, deferred) = self.rewrite_indexes(node, &repository, repack, now)?;
             outcome.leaner = Some(prune_plan);
             self.clean_up_catalog(node, now)?;
         }
@@ -146,7 +158,7 @@ impl Pruner {
         let unwanted = BTreeSet::from_iter(plan.decisions().filter(|it| it.1).map(|it| it.0));
         let retained =
             self.retained_snapshots(node, &repository, |it| unwanted.contains(&*it.name()))?;
-        self.engine.slim(&repository, &retained, &obsolete, None).map(Some)
+        self.engine.slim(&repository, &retained, &[], &obsolete, None).map(Some)
     }
 
     /// Sets or clears each snapshot's deletion mark according to `plan`. Held snapshots are never
@@ -263,6 +275,7 @@ impl Pruner {
         &self,
         node: &str,
         repository: &Arc<Repository>,
+        repack: Repack,
         now: Timestamp,
     ) -> Result<(PrunePlan, Option<DeferredRepack>), Error> {
         let Pruner { catalog, engine, peers, repositories, .. } = self;
@@ -270,6 +283,11 @@ impl Pruner {
         let in_use = directories::in_use(&**catalog, node)?;
         let is_going = |it: &Manifest| it.going.is_some() && !in_use.contains(&it.name());
         let retained = self.retained_snapshots(node, repository, is_going)?;
+        let purged = match repack {
+            Repack::Forgotten => self.forgotten_snapshots(node, repository)?,
+            Repack::AfterLosses | Repack::Sparse => Vec::new(),
+        };
+
         let me = peers.me();
         let placement =
             self.placer.placement(node, repository.id(), Some(&me), self.placer.places())?;
@@ -277,7 +295,7 @@ impl Pruner {
         let replication = Replication::start(repository, &placement, &me)?;
         let observer = Arc::new(PruneObserver::new(replication.queue(), budget));
         let plan = priority::in_background(|| {
-            engine.slim(repository, &retained, &obsolete, Some(observer.clone()))
+            engine.slim(repository, &retained, &purged, &obsolete, Some(observer.clone()))
         });
         let plan = plan.inspect_err(|error| replication.roll_back(error))?;
         if plan.replaced.is_empty() && plan.indexes.is_empty() {
@@ -325,6 +343,17 @@ impl Pruner {
             Some(before) => catalog.forget_pruned(node, before),
             None => Ok(()),
         }
+    }
+
+    /// Returns the local snapshots that an operator has marked for deletion.
+    fn forgotten_snapshots(
+        &self,
+        node: &str,
+        repository: &Repository,
+    ) -> Result<Vec<FileId>, Error> {
+        let manifests = self.manifests(node)?.into_values();
+        let forgotten = manifests.filter(Manifest::is_forgotten).map(|it| it.snapshot);
+        Ok(forgotten.filter(|id| repository.store.has(FileKind::Snapshot, *id)).collect())
     }
 
     /// Returns the snapshots whose blobs a prune must keep: the local ones that are not pruned

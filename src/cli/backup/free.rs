@@ -66,7 +66,8 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
 
 /// Returns whether the prune has found all unused data. Otherwise it prints why not.
 fn prune(daemon: &Daemon, node: &str) -> Result<bool, Error> {
-    let request = || daemon.request_stream(Verb::BackupPrune, json!({"host": node, "what": "yes"}));
+    let arguments = json!({"host": node, "what": "purge"});
+    let request = || daemon.request_stream(Verb::BackupPrune, arguments);
     let (result, _): (JobResult, _) = report::with_progress(daemon, node, request)?;
 
     let is_complaint =

@@ -38,11 +38,13 @@ struct Candidate<'a> {
     size: u64,
     /// The bytes that its used blobs take in a new pack.
     used: u64,
+    /// Whether it has a blob that must not stay on the disk.
+    has_banned: bool,
 }
 
 impl Candidate<'_> {
-    fn is_sparse(&self) -> bool {
-        self.used < self.size / MIN_USED_DIVISOR
+    fn must_go(&self) -> bool {
+        self.has_banned || self.used < self.size / MIN_USED_DIVISOR
     }
 }
 
@@ -53,7 +55,7 @@ fn fit_to_budget(candidates: &mut Vec<Candidate<'_>>, follower: &dyn WriteObserv
     if candidates.iter().map(|candidate| candidate.used).sum::<u64>() <= budget {
         return;
     }
-    candidates.retain(Candidate::is_sparse);
+    candidates.retain(Candidate::must_go);
     candidates.sort_by_key(|candidate| candidate.used * 1000 / candidate.size);
     let (mut unused, mut needs) = (0, u64::MAX);
     candidates.retain(|candidate| {
@@ -61,8 +63,10 @@ fn fit_to_budget(candidates: &mut Vec<Candidate<'_>>, follower: &dyn WriteObserv
         match left {
             Some(left) => budget = left,
             None => {
-                (unused, needs) =
-                    (unused + candidate.size - candidate.used, needs.min(candidate.used))
+                (unused, needs) = (
+                    unused + candidate.size.saturating_sub(candidate.used).max(1),
+                    needs.min(candidate.used),
+                )
             }
         }
         left.is_some()
@@ -73,12 +77,14 @@ fn fit_to_budget(candidates: &mut Vec<Candidate<'_>>, follower: &dyn WriteObserv
 }
 
 /// Repacks the qualifying packs in `needed`, within the budget, and removes them from `needed`.
+/// A pack with a `banned` blob always qualifies.
 ///
 /// If `follower` is `None`, this is a dry run without a budget.
 pub fn repack<'a>(
     repository: &Repository,
     needed: &mut BTreeMap<FileId, &'a IndexPack>,
     used: &HashSet<BlobKey>,
+    banned: &HashSet<BlobKey>,
     sizes: &BTreeMap<FileId, u64>,
     follower: Option<&dyn WriteObserver>,
 ) -> Result<Repacked, Error> {
@@ -89,10 +95,11 @@ pub fn repack<'a>(
     let is_small = |id: &FileId| sizes.get(id).is_some_and(|size| *size < SMALL_PACK_BYTES);
     let merge_small = needed.keys().filter(|id| is_small(id)).count() >= MIN_SMALL_PACKS;
     let candidate = |(id, pack): (&FileId, &&'a IndexPack)| {
-        Some(Candidate { id: *id, pack, size: *sizes.get(id)?, used: used_bytes(pack) })
+        let has_banned = pack.blobs.iter().any(|entry| banned.contains(&blob_key(entry)));
+        Some(Candidate { id: *id, pack, size: *sizes.get(id)?, used: used_bytes(pack), has_banned })
     };
     let mut candidates: Vec<_> = needed.iter().filter_map(candidate).collect();
-    candidates.retain(|it| it.is_sparse() || merge_small && is_small(&it.id));
+    candidates.retain(|it| it.must_go() || merge_small && is_small(&it.id));
     if let Some(follower) = follower {
         fit_to_budget(&mut candidates, follower);
     }

@@ -5,7 +5,7 @@ use super::{Message, Scheduler};
 use crate::backup::catalog::{SNAPSHOTS, newest_first};
 use crate::backup::engine::PrunePlan;
 use crate::backup::error::error_text;
-use crate::backup::gc::prune::{Outcome, Pruner};
+use crate::backup::gc::prune::{Outcome, Pruner, Repack};
 use crate::backup::gc::prune_budget::DeferredRepack;
 use crate::backup::gc::retention::{RetentionPlan, candidates};
 use crate::backup::model::manifest::{Packs, timestamp};
@@ -37,6 +37,8 @@ const PLAN_DELAY_PER_SNAPSHOT: Duration = Duration::from_millis(5);
 const YES: &str = "yes";
 /// The request for a dry run.
 const PLAN: &str = "plan";
+/// The request of `keepfs backup free`.
+const PURGE: &str = "purge";
 
 /// The inputs of one prune, which executes on its own thread.
 struct PruneJob {
@@ -53,16 +55,17 @@ struct PruneJob {
 
 impl Scheduler {
     pub(super) fn handle_prune_request(&mut self, node: &Node, ino: Ino, request: &RunRequest) {
-        let refusal = match &*request.what {
-            YES | PLAN => {
-                let mode =
-                    if request.what == PLAN { PruneMode::DryRun } else { PruneMode::Reclaim };
-                return self.start_prune(node, mode, request.trigger(), vec![ino]);
+        let mode = match &*request.what {
+            YES => PruneMode::Reclaim,
+            PLAN => PruneMode::DryRun,
+            PURGE => PruneMode::Purge,
+            what => {
+                let refusal = format!("write `yes` or `plan`, not {}", what.escape_debug());
+                return self.refuse(node, ino, request, refusal);
             }
-
-            what => format!("write `yes` or `plan`, not {}", what.escape_debug()),
         };
-        self.refuse(node, ino, request, refusal);
+
+        self.start_prune(node, mode, request.trigger(), vec![ino]);
     }
 
     /// Starts a due prune. Without a `keep` rule or a forgotten snapshot it ends at once.
@@ -219,18 +222,21 @@ impl PruneJob {
             pruner, peers, write_locks, backup_dir, node, rules, mode, progress, ..
         } = &self;
         let locks = rules.iter().map(|task| task.strategy.lock.as_deref());
-        let lock = locks
-            .into_iter()
-            .next()
-            .unwrap_or(Some(DEFAULT_LOCK))
-            .filter(|_| *mode == PruneMode::Reclaim);
+        let lock =
+            locks.into_iter().next().unwrap_or(Some(DEFAULT_LOCK)).filter(|_| mode.reclaims());
         let _ticket = lock.map(|lock| self.locks.acquire(lock, node, progress)).transpose()?;
         confirm_owner(backup_dir, &**peers, node)?;
         let trusted = backup_dir.trusted_hosts(node);
-        if *mode == PruneMode::DryRun {
-            let plan = pruner.estimate(&node.name, rules, &trusted)?;
-            return Ok(plan.map(|leaner| format_sizes(&leaner)).unwrap_or_default());
-        }
+
+        let repack = match mode {
+            PruneMode::DryRun => {
+                let plan = pruner.estimate(&node.name, rules, &trusted)?;
+                return Ok(plan.map(|leaner| format_sizes(&leaner)).unwrap_or_default());
+            }
+            PruneMode::Forget => Repack::AfterLosses,
+            PruneMode::Reclaim => Repack::Sparse,
+            PruneMode::Purge => Repack::Forgotten,
+        };
 
         let _claim = loop {
             match write_locks.try_lock_prune(&node.name) {
@@ -239,7 +245,7 @@ impl PruneJob {
             }
         };
         let (Outcome { going, back, gone, leaner }, deferred) =
-            pruner.prune(&node.name, rules, &trusted, *mode == PruneMode::Reclaim)?;
+            pruner.prune(&node.name, rules, &trusted, repack)?;
         let mut text = String::new();
         for (key, count) in [("marked", going), ("unmarked", back), ("removed", gone)] {
             if count > 0 {

@@ -21,6 +21,14 @@ pub enum PruneMode {
     Forget,
     /// Applies the rules and reclaims space.
     Reclaim,
+    /// Like `Reclaim`, and leaves no data of a forgotten snapshot in a pack that stays.
+    Purge,
+}
+
+impl PruneMode {
+    pub fn reclaims(self) -> bool {
+        matches!(self, PruneMode::Reclaim | PruneMode::Purge)
+    }
 }
 
 /// The settings that decide when a node's jobs are due.
@@ -93,7 +101,7 @@ impl PruneHistory {
 
     /// A prune that has failed counts too, so that it is not repeated at once.
     pub fn record_end(&mut self, mode: PruneMode, now: Timestamp) {
-        if mode == PruneMode::Reclaim {
+        if mode.reclaims() {
             self.reclaimed = Some(now.to_string());
         }
     }
