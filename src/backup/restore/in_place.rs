@@ -4,6 +4,7 @@
 //! directory, and follows no symbolic link. A file gets its name only when it is complete and
 //! synced, and no existing file is ever opened for writing.
 
+use super::batch::WholeFile;
 use super::destination::{check_outside_daemons, of_daemon, remove_acls};
 use super::overwrite::{self, Action, Overwrite};
 use super::restorer::{LinkSource, Placement, Restore, Restored, Restorer, first_entry};
@@ -127,6 +128,10 @@ impl AmongFiles<'_> {
 impl Placement for AmongFiles<'_> {
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action> {
         self.overwrite.decide(entry, &self.through_directory(path))
+    }
+
+    fn decide_again(&self, path: &Path, file: &WholeFile) -> io::Result<Action> {
+        self.overwrite.decide(&file.entry, &file.staged.beside(name(path)))
     }
 
     fn spares(&mut self, path: &Path, entry: &Entry) -> bool {

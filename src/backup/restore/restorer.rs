@@ -68,6 +68,10 @@ pub(crate) struct Restore<'a> {
 pub(super) trait Placement {
     /// Decides on the saved `entry`, given what is at `path`.
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
+    /// Decides on a file just before it gets its name. Others may have changed `path` meanwhile.
+    fn decide_again(&self, _path: &Path, file: &WholeFile) -> io::Result<Action> {
+        Ok(file.action)
+    }
     /// Returns whether what is at `path` stays as it is, with all that is in it.
     fn spares(&mut self, _path: &Path, _entry: &Entry) -> bool {
         false
@@ -518,10 +522,8 @@ impl<'a, P: Placement> Restorer<'a, P> {
         let synced = self.placement.sync(&Vec::from_iter(files.iter().map(|it| &it.1.staged.file)));
         for ((path, file), synced) in files.into_iter().zip(synced) {
             self.outcome.path = path;
-            let WholeFile { entry, action, staged, digests, length } = *file;
-            let installed = synced.and_then(|()| self.install(staged, &entry, action, digests));
-            let counted = installed.map(|()| self.count(action, length));
-            self.outcome.tolerate(counted)?;
+            let installed = synced.and_then(|()| self.install_file(*file));
+            self.outcome.tolerate(installed)?;
         }
 
         for (path, directory, entry) in &directories {
@@ -538,6 +540,18 @@ impl<'a, P: Placement> Restorer<'a, P> {
             self.outcome.tolerate(synced)?;
         }
         self.outcome.path = current;
+        Ok(())
+    }
+
+    fn install_file(&mut self, file: WholeFile) -> io::Result<()> {
+        let action = self.placement.decide_again(&self.outcome.path, &file)?;
+        if action == Action::Keep {
+            self.count(action, 0);
+            return Ok(());
+        }
+
+        self.install(file.staged, &file.entry, action, file.digests)?;
+        self.count(action, file.length);
         Ok(())
     }
 

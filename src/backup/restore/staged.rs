@@ -83,6 +83,11 @@ impl Staged {
         Staged { file, directory, name: None }
     }
 
+    /// Returns a path to `name` that leads through the descriptor of the entry's directory.
+    pub fn beside(&self, name: &OsStr) -> PathBuf {
+        proc_path(&self.directory).join(name)
+    }
+
     pub fn has_name(&self) -> bool {
         self.name.is_some()
     }

@@ -166,6 +166,26 @@ fn an_interrupted_batch_leaves_each_file_old_or_new() {
 }
 
 #[test]
+fn the_overwrite_rule_spares_what_is_written_while_a_file_waits() {
+    let Some(runs) = backed_up().filter(|_| has_programs(&["strace"])) else { return };
+    for (rule, prepare, expected) in [
+        ("if-newer", "touch -d 2000-01-01 $s/sub/two", "1 edited"),
+        ("never", "rm $s/sub/two", "1 edited"),
+        ("always", "true", "0 two"),
+    ] {
+        let outcome = runs.sh(&format!(
+            "{prepare}; : > $s.trace
+            strace -fo $s.trace -e trace=fsync -e inject=fsync:signal=STOP:when=1 \\
+                {RESTORE} web:$s/sub/two --in-place --overwrite {rule} --json > $s.json &
+            until grep -q 'stopped by' $s.trace; do kill -0 $! || exit; sleep 0.02; done
+            read -r pid _ < $s.trace; echo edited > $s/sub/two; kill -CONT $pid; wait $!
+            echo $(jq .kept $s.json) $(cat $s/sub/two)"
+        ));
+        assert_eq!(outcome, expected, "{rule}");
+    }
+}
+
+#[test]
 fn a_batch_needs_neither_room_nor_many_descriptors() {
     let Some(runs) = many_files() else { return };
     let one_more_file = "$((301 * $(getconf PAGESIZE)))";
