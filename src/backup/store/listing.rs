@@ -78,10 +78,13 @@ impl Store {
 
     /// Like [`Store::all_indexes`], but reads no directory once the ledger knows them all. It can
     /// miss an index that another program has put there, whose packs no writer may use before they
-    /// are verified.
+    /// are verified. It omits the lost ones, for which no replica could give a receipt.
     pub(crate) fn indexes_for_writer(&self) -> Result<BTreeSet<FileId>, Error> {
         let has_listed = self.findings.lock().has_listed_indexes;
-        if has_listed { Ok(self.ledger.known_indexes()) } else { self.all_indexes() }
+        let all = if has_listed { self.ledger.known_indexes() } else { self.all_indexes()? };
+
+        let lost = BTreeSet::from_iter(self.ledger.lost().into_iter().map(|(_, id)| id));
+        Ok(&all - &lost)
     }
 
     /// Returns the ids of the local snapshots, including pending ones, without a `stat` of each

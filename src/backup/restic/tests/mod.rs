@@ -126,6 +126,19 @@ fn a_writer_uses_the_indexes_that_have_come_and_none_that_have_gone() {
 }
 
 #[test]
+fn a_snapshot_needs_no_lost_index_that_is_still_cached() {
+    let (_directory, _, repository) = start();
+    let store = &repository.store;
+    write(&repository, b"content", false);
+    let index = (FileKind::Index, store.indexes().unwrap().pop_first().unwrap());
+    assert!(write(&repository, b"content", false).needs.contains(&index));
+
+    std::fs::remove_file(store.root().join(index.0.path(index.1))).unwrap();
+    store.ledger().lose([index].into_iter());
+    repository.issue_receipt(&write(&repository, b"content", false).needs).unwrap();
+}
+
+#[test]
 fn a_writer_lists_the_indexes_only_until_the_ledger_knows_them_all() {
     let (_directory, _, repository) = start();
     let store = &repository.store;
