@@ -2,7 +2,8 @@
 //! that a report on a node reads no file.
 //!
 //! The files are scanned every ten minutes. In between they are taken from the ledger, if the scan
-//! has found that right. Only new manifests are read, and the newest that others have written.
+//! has found that right. Otherwise they are scanned again when the ledger changes. Only new
+//! manifests are read, and the newest that others have written.
 
 use crate::backup::catalog::{Catalog, read_manifest};
 use crate::backup::engine::Engine;
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The interval between the scans of a repository whose files are all verified.
+/// The interval between the scans of a repository.
 const SCAN_EVERY: Duration = Duration::from_secs(600);
 
 /// The result of one survey.
@@ -31,8 +32,17 @@ pub(crate) struct CopySurvey {
     /// The time of the last good snapshot that others have written, by [`STREAM`] and [`RESTIC`].
     pub last_written: BTreeMap<&'static str, Timestamp>,
     written: Arc<Written>,
-    /// The time of the last scan, if that found just the files of the ledger, all verified.
-    confirmed: Option<Instant>,
+    scan: Option<Scan>,
+}
+
+/// What is kept of a scan of the disk.
+#[derive(Clone, Debug)]
+struct Scan {
+    taken: Instant,
+    /// The ledger's version before the scan.
+    version: usize,
+    /// The files that were found, unless they were just those of the ledger, and all verified.
+    files: Option<Arc<[Present]>>,
 }
 
 /// Which of a node's snapshots others have written. No change of a manifest alters that.
@@ -54,14 +64,13 @@ impl CopySurvey {
         repository: &Repository,
     ) -> Result<CopySurvey, Error> {
         let store = &repository.store;
-        let confirmed = last.as_ref().and_then(|it| it.confirmed);
-        let confirmed = confirmed.filter(|at| at.elapsed() < SCAN_EVERY);
+        let (scan, mut written) = last.map(|it| (it.scan, it.written)).unwrap_or_default();
 
         // A deletion removes the indexes first, so wait until it has removed their packs.
         drop(store.going().receipts.read());
-        let (files, confirmed) = match confirmed.and_then(|_| store.ledger().all_proven()) {
-            Some(files) => (files, confirmed),
-            None => scan(store)?,
+        let (files, scan) = match scan.and_then(|it| Some((it.current_files(store)?, it))) {
+            Some(current) => current,
+            None => Scan::of(store)?,
         };
 
         let unneeded = unneeded_files(engine, repository, &files);
@@ -71,7 +80,6 @@ impl CopySurvey {
             waiting_bytes: sizes.filter(|(id, _)| unneeded.contains(id)).map(|it| it.1).sum(),
         };
 
-        let mut written = last.map(|it| it.written).unwrap_or_default();
         Arc::make_mut(&mut written).update(catalog, node)?;
         Ok(CopySurvey {
             space,
@@ -79,23 +87,43 @@ impl CopySurvey {
             verified: files.iter().map(|it| it.proven).min().flatten().map(format_day),
             last_written: written.last_good(catalog, node),
             written,
-            confirmed,
+            scan: Some(scan),
         })
+    }
+
+    /// Makes the next survey scan the disk.
+    pub fn forget_scan(&mut self) {
+        self.scan = None;
     }
 }
 
-/// Returns the files on the disk, and the value for [`CopySurvey::confirmed`].
-fn scan(store: &Store) -> Result<(Vec<Present>, Option<Instant>), Error> {
-    let expected = store.ledger().known();
-    let mut files = Vec::new();
-    for kind in FileKind::ALL {
-        files.extend(store.survey(kind)?);
+impl Scan {
+    /// Returns the files on the disk, and what to keep of the scan.
+    fn of(store: &Store) -> Result<(Arc<[Present]>, Scan), Error> {
+        let version = store.ledger().version();
+        let expected = store.ledger().known();
+        let mut files = Vec::new();
+        for kind in FileKind::ALL {
+            files.extend(store.survey(kind)?);
+        }
+
+        let found = BTreeSet::from_iter(files.iter().map(|it| (it.file.kind, it.file.id)));
+        let is_as_expected = files.iter().all(|it| it.proven.is_some())
+            && expected.iter().all(|it| found.contains(it));
+
+        let files = Arc::<[Present]>::from(files);
+        let kept = (!is_as_expected).then(|| Arc::clone(&files));
+        Ok((files, Scan { taken: Instant::now(), version, files: kept }))
     }
 
-    let found = BTreeSet::from_iter(files.iter().map(|it| (it.file.kind, it.file.id)));
-    let is_as_expected =
-        files.iter().all(|it| it.proven.is_some()) && expected.iter().all(|it| found.contains(it));
-    Ok((files, is_as_expected.then(Instant::now)))
+    /// Returns the store's files, or `None` if that takes a new scan.
+    fn current_files(&self, store: &Store) -> Option<Arc<[Present]>> {
+        match &self.files {
+            _ if self.taken.elapsed() >= SCAN_EVERY => None,
+            Some(files) => (store.ledger().version() == self.version).then(|| Arc::clone(files)),
+            None => store.ledger().all_proven().map(Arc::from),
+        }
+    }
 }
 
 /// Returns the files that are deleted when their grace period ends. An unreadable index is the
@@ -194,11 +222,16 @@ mod tests {
         assert_eq!((survey.space.stored_bytes, survey.verified.is_some()), (2, true));
 
         store.ledger().doubt((FileKind::Index, new));
-        for _ in 0..2 {
-            survey = renew(Some(survey));
-            assert_eq!((survey.space.stored_bytes, survey.verified.is_some()), (6, false));
-            assert!(store.prove(FileKind::Index, new).unwrap());
-        }
+        survey = renew(Some(survey));
+        assert_eq!((survey.space.stored_bytes, survey.verified.is_some()), (6, false));
+
+        // The next scan waits for a change of the ledger.
+        std::fs::remove_file(store.root().join(FileKind::Index.path(foreign))).unwrap();
+        survey = renew(Some(survey));
+        assert_eq!(survey.space.stored_bytes, 6);
+        assert!(store.prove(FileKind::Index, new).unwrap());
+        survey = renew(Some(survey));
+        assert_eq!((survey.space.stored_bytes, survey.verified.is_some()), (2, true));
     }
 
     #[test]

@@ -183,6 +183,9 @@ impl Overview {
         overview.copies = status.copies;
         overview.lacking = Arc::new(status.lacking.clone());
         let local = &mut overview.local;
+        if let Some(survey) = overview.survey.as_mut().filter(|_| local.missing != status.missing) {
+            survey.forget_scan();
+        }
         local.missing = status.missing;
         local.unknown = repository.store.unknown_snapshot();
         local.elsewhere = status.holding != Residency::Stays;
@@ -205,8 +208,7 @@ impl Overview {
         });
         local.behind = local.snapshot.is_none() && !status.lacking.is_empty();
 
-        let last = overview.survey.take().filter(|_| status.missing == 0);
-        let survey = CopySurvey::renew(last, catalog, engine, node, repository)?;
+        let survey = CopySurvey::renew(overview.survey.take(), catalog, engine, node, repository)?;
         overview.set_survey(survey);
         self.update(node, |known| {
             overview.local.bucket = known.local.bucket.take();

@@ -143,6 +143,11 @@ impl Ledger {
         }
     }
 
+    /// Returns a number that changes with the state of any file.
+    pub(crate) fn version(&self) -> usize {
+        self.lines.load(Ordering::Relaxed)
+    }
+
     /// Returns the number of expected files.
     pub(crate) fn count(&self) -> usize {
         self.expected.lock().len()
