@@ -107,11 +107,10 @@ impl Engine for CatchPanics {
         &self,
         repository: &Arc<Repository>,
         snapshots: &[FileId],
-        purged: &[FileId],
         obsolete: &BTreeSet<FileId>,
         observer: Option<Arc<dyn WriteObserver>>,
     ) -> Result<PrunePlan, Error> {
-        catch_panic(|| self.0.slim(repository, snapshots, purged, obsolete, observer))
+        catch_panic(|| self.0.slim(repository, snapshots, obsolete, observer))
     }
 
     fn revive(

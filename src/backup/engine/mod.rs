@@ -35,6 +35,11 @@ pub trait WriteObserver: Send + Sync {
         u64::MAX
     }
 
+    /// Returns whether a prune must leave no unused blob, however much it has to copy for that.
+    fn is_thorough(&self) -> bool {
+        false
+    }
+
     /// Reports that `unused` bytes stay because the budget was too small. Freeing more of them
     /// needs a budget of `needs` bytes.
     fn repack_deferred(&self, _unused: u64, _needs: u64) {}
@@ -258,9 +263,8 @@ pub trait Engine: Send + Sync {
 
     /// Prunes: repacks and writes new indexes without the blobs that none of `snapshots` needs.
     ///
-    /// A pack does not stay if it has such a blob of a `purged` snapshot. `obsolete` are the
-    /// indexes that earlier prunes replaced. Deletes nothing. Without an observer this is a dry
-    /// run, which also writes nothing.
+    /// `obsolete` are the indexes that earlier prunes replaced. Deletes nothing. Without an
+    /// observer this is a dry run, which also writes nothing.
     ///
     /// # Errors
     /// Fails if a snapshot's trees cannot be read, so that its blobs are unknown.
@@ -268,7 +272,6 @@ pub trait Engine: Send + Sync {
         &self,
         _repository: &Arc<Repository>,
         _snapshots: &[FileId],
-        _purged: &[FileId],
         _obsolete: &BTreeSet<FileId>,
         _observer: Option<Arc<dyn WriteObserver>>,
     ) -> Result<PrunePlan, Error> {

@@ -61,9 +61,8 @@ pub enum Repack {
     AfterLosses,
     /// Those that are mostly unused.
     Sparse,
-    /// Also those with any data that only forgotten snapshots have. That can copy much more than it
-    /// frees, so it is for a caller that deletes the old packs at once.
-    Forgotten,
+    /// All that have an unused blob. That can copy much more than it frees.
+    Thorough,
 }
 
 /// Applies retention rules and prunes, for the nodes that this replica owns.
@@ -158,7 +157,7 @@ impl Pruner {
         let unwanted = BTreeSet::from_iter(plan.decisions().filter(|it| it.1).map(|it| it.0));
         let retained =
             self.retained_snapshots(node, &repository, |it| unwanted.contains(&*it.name()))?;
-        self.engine.slim(&repository, &retained, &[], &obsolete, None).map(Some)
+        self.engine.slim(&repository, &retained, &obsolete, None).map(Some)
     }
 
     /// Sets or clears each snapshot's deletion mark according to `plan`. Held snapshots are never
@@ -283,19 +282,15 @@ impl Pruner {
         let in_use = directories::in_use(&**catalog, node)?;
         let is_going = |it: &Manifest| it.going.is_some() && !in_use.contains(&it.name());
         let retained = self.retained_snapshots(node, repository, is_going)?;
-        let purged = match repack {
-            Repack::Forgotten => self.forgotten_snapshots(node, repository)?,
-            Repack::AfterLosses | Repack::Sparse => Vec::new(),
-        };
-
         let me = peers.me();
         let placement =
             self.placer.placement(node, repository.id(), Some(&me), self.placer.places())?;
         let budget = Budget::of(&*self.peers, &self.placer, node, repository, &placement)?;
         let replication = Replication::start(repository, &placement, &me)?;
-        let observer = Arc::new(PruneObserver::new(replication.queue(), budget));
+        let is_thorough = repack == Repack::Thorough;
+        let observer = Arc::new(PruneObserver::new(replication.queue(), budget, is_thorough));
         let plan = priority::in_background(|| {
-            engine.slim(repository, &retained, &purged, &obsolete, Some(observer.clone()))
+            engine.slim(repository, &retained, &obsolete, Some(observer.clone()))
         });
         let plan = plan.inspect_err(|error| replication.roll_back(error))?;
         if plan.replaced.is_empty() && plan.indexes.is_empty() {
@@ -343,17 +338,6 @@ impl Pruner {
             Some(before) => catalog.forget_pruned(node, before),
             None => Ok(()),
         }
-    }
-
-    /// Returns the local snapshots that an operator has marked for deletion.
-    fn forgotten_snapshots(
-        &self,
-        node: &str,
-        repository: &Repository,
-    ) -> Result<Vec<FileId>, Error> {
-        let manifests = self.manifests(node)?.into_values();
-        let forgotten = manifests.filter(Manifest::is_forgotten).map(|it| it.snapshot);
-        Ok(forgotten.filter(|id| repository.store.has(FileKind::Snapshot, *id)).collect())
     }
 
     /// Returns the snapshots whose blobs a prune must keep: the local ones that are not pruned

@@ -69,19 +69,20 @@ impl Budget {
 pub struct PruneObserver {
     queue: Arc<Queue>,
     budget: Option<Budget>,
+    is_thorough: bool,
     deferred: Mutex<Option<DeferredRepack>>,
 }
 
 impl PruneObserver {
-    pub fn new(queue: Arc<Queue>, budget: Budget) -> PruneObserver {
+    pub fn new(queue: Arc<Queue>, budget: Budget, is_thorough: bool) -> PruneObserver {
         queue.use_for_prune();
-        PruneObserver { queue, budget: Some(budget), deferred: Mutex::default() }
+        PruneObserver { queue, budget: Some(budget), is_thorough, deferred: Mutex::default() }
     }
 
     /// Creates an observer for re-indexing, which repacks nothing and has no claim on the peers'
     /// disk reserve.
     pub fn without_budget(queue: Arc<Queue>) -> PruneObserver {
-        PruneObserver { queue, budget: None, deferred: Mutex::default() }
+        PruneObserver { queue, budget: None, is_thorough: false, deferred: Mutex::default() }
     }
 
     pub fn deferred(&self) -> Option<DeferredRepack> {
@@ -100,6 +101,10 @@ impl WriteObserver for PruneObserver {
 
     fn repack_budget(&self) -> u64 {
         self.budget.as_ref().map_or(u64::MAX, |budget| budget.bytes)
+    }
+
+    fn is_thorough(&self) -> bool {
+        self.is_thorough
     }
 
     fn repack_deferred(&self, unused: u64, min_budget: u64) {

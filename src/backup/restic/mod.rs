@@ -182,11 +182,10 @@ impl Engine for RusticEngine {
         &self,
         repository: &Arc<Repository>,
         snapshots: &[FileId],
-        purged: &[FileId],
         condemned: &BTreeSet<FileId>,
         follower: Option<Arc<dyn WriteObserver>>,
     ) -> Result<PrunePlan, Error> {
-        prune::prune_indexes(repository, snapshots, purged, condemned, follower.as_deref())
+        prune::prune_indexes(repository, snapshots, condemned, follower.as_deref())
     }
 
     fn revive(

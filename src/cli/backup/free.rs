@@ -29,6 +29,10 @@ pub struct Args {
     /// Do not ask. Without a terminal, this flag is required.
     #[arg(short, long)]
     yes: bool,
+    /// Also rewrite the files that have only a little unused data, as for a secret that was backed
+    /// up by mistake. This can copy most of the node's data.
+    #[arg(long)]
+    purge: bool,
 }
 
 /// Returns whether the prune has succeeded, and no data waits any more.
@@ -46,7 +50,7 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
     // What waits already must go even if a full disk or a dead host stops the prune.
     let mut has_pruned = true;
     if !plan.is_deleted {
-        has_pruned = prune(daemon, node)?;
+        has_pruned = prune(daemon, node, args.purge)?;
         plan = request_plan()?;
     }
     if !args.yes && !confirm(node, &plan)? {
@@ -65,8 +69,9 @@ pub fn run(daemon: &Daemon, args: &Args, json: bool) -> Result<bool, Error> {
 }
 
 /// Returns whether the prune has found all unused data. Otherwise it prints why not.
-fn prune(daemon: &Daemon, node: &str) -> Result<bool, Error> {
-    let arguments = json!({"host": node, "what": "purge"});
+fn prune(daemon: &Daemon, node: &str, purge: bool) -> Result<bool, Error> {
+    let what = if purge { "purge" } else { "yes" };
+    let arguments = json!({"host": node, "what": what});
     let request = || daemon.request_stream(Verb::BackupPrune, arguments);
     let (result, _): (JobResult, _) = report::with_progress(daemon, node, request)?;
 

@@ -33,15 +33,6 @@ fn used_blobs(
     reachable_blobs(&opened, snapshots, &|tree| opened.is_lost(tree))
 }
 
-/// Like [`used_blobs`], but skips unreadable trees: damage is a common reason to forget a snapshot.
-fn readable_blobs(
-    repository: &Arc<Repository>,
-    snapshots: &[FileId],
-) -> Result<HashSet<BlobKey>, Error> {
-    let Some(first) = snapshots.first() else { return Ok(HashSet::new()) };
-    reachable_blobs(&OpenSnapshot::open(repository, *first)?, snapshots, &|_| true)
-}
-
 /// Returns the blobs reachable from `snapshots`. An unreadable tree is an error unless `is_lost`
 /// returns true for it.
 fn reachable_blobs(
@@ -203,13 +194,11 @@ fn packs<'a>(indexes: &[(&'a FileId, &'a IndexFile)]) -> impl Iterator<Item = &'
 pub fn prune_indexes(
     repository: &Arc<Repository>,
     snapshots: &[FileId],
-    purged: &[FileId],
     condemned: &BTreeSet<FileId>,
     follower: Option<&dyn WriteObserver>,
 ) -> Result<PrunePlan, Error> {
     let indexes = indexes(repository)?;
     let used = used_blobs(repository, snapshots)?;
-    let banned = &readable_blobs(repository, purged)? - &used;
     let sizes: BTreeMap<FileId, u64> =
         repository.store.list(FileKind::Pack)?.iter().map(|pack| (pack.id, pack.size)).collect();
     let (obsolete, live): (Vec<_>, Vec<_>) =
@@ -229,7 +218,7 @@ pub fn prune_indexes(
         packs(&live).chain(packs(&obsolete)).chain(packs(&invalid)).filter(|it| !is_local(it)),
     );
     let mut needed = needed.packs;
-    let repacked = repack::repack(repository, &mut needed, &used, &banned, &sizes, follower)?;
+    let repacked = repack::repack(repository, &mut needed, &used, &sizes, follower)?;
     let is_needed = |pack: &IndexPack| needed.contains_key(&file_id(&pack.id));
     let (kept, mut replaced): (Vec<_>, Vec<_>) =
         live.into_iter().partition(|(_, index)| index.packs.iter().all(is_needed));

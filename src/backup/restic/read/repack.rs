@@ -38,13 +38,13 @@ struct Candidate<'a> {
     size: u64,
     /// The bytes that its used blobs take in a new pack.
     used: u64,
-    /// Whether it has a blob that must not stay on the disk.
-    has_banned: bool,
+    /// Whether it has an unused blob, and the prune is thorough.
+    is_purged: bool,
 }
 
 impl Candidate<'_> {
     fn must_go(&self) -> bool {
-        self.has_banned || self.used < self.size / MIN_USED_DIVISOR
+        self.is_purged || self.used < self.size / MIN_USED_DIVISOR
     }
 }
 
@@ -77,14 +77,12 @@ fn fit_to_budget(candidates: &mut Vec<Candidate<'_>>, follower: &dyn WriteObserv
 }
 
 /// Repacks the qualifying packs in `needed`, within the budget, and removes them from `needed`.
-/// A pack with a `banned` blob always qualifies.
 ///
 /// If `follower` is `None`, this is a dry run without a budget.
 pub fn repack<'a>(
     repository: &Repository,
     needed: &mut BTreeMap<FileId, &'a IndexPack>,
     used: &HashSet<BlobKey>,
-    banned: &HashSet<BlobKey>,
     sizes: &BTreeMap<FileId, u64>,
     follower: Option<&dyn WriteObserver>,
 ) -> Result<Repacked, Error> {
@@ -94,9 +92,10 @@ pub fn repack<'a>(
     };
     let is_small = |id: &FileId| sizes.get(id).is_some_and(|size| *size < SMALL_PACK_BYTES);
     let merge_small = needed.keys().filter(|id| is_small(id)).count() >= MIN_SMALL_PACKS;
+    let is_thorough = follower.is_some_and(|it| it.is_thorough());
     let candidate = |(id, pack): (&FileId, &&'a IndexPack)| {
-        let has_banned = pack.blobs.iter().any(|entry| banned.contains(&blob_key(entry)));
-        Some(Candidate { id: *id, pack, size: *sizes.get(id)?, used: used_bytes(pack), has_banned })
+        let is_purged = is_thorough && pack.blobs.iter().any(|it| !used.contains(&blob_key(it)));
+        Some(Candidate { id: *id, pack, size: *sizes.get(id)?, used: used_bytes(pack), is_purged })
     };
     let mut candidates: Vec<_> = needed.iter().filter_map(candidate).collect();
     candidates.retain(|it| it.must_go() || merge_small && is_small(&it.id));

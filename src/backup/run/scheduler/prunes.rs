@@ -37,7 +37,7 @@ const PLAN_DELAY_PER_SNAPSHOT: Duration = Duration::from_millis(5);
 const YES: &str = "yes";
 /// The request for a dry run.
 const PLAN: &str = "plan";
-/// The request of `keepfs backup free`.
+/// The request of `keepfs backup free --purge`.
 const PURGE: &str = "purge";
 
 /// The inputs of one prune, which executes on its own thread.
@@ -235,7 +235,7 @@ impl PruneJob {
             }
             PruneMode::Forget => Repack::AfterLosses,
             PruneMode::Reclaim => Repack::Sparse,
-            PruneMode::Purge => Repack::Forgotten,
+            PruneMode::Purge => Repack::Thorough,
         };
 
         let _claim = loop {

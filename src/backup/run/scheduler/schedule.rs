@@ -21,7 +21,7 @@ pub enum PruneMode {
     Forget,
     /// Applies the rules and reclaims space.
     Reclaim,
-    /// Like `Reclaim`, and leaves no data of a forgotten snapshot in a pack that stays.
+    /// Like `Reclaim`, and leaves no unused data in a pack that stays.
     Purge,
 }
 

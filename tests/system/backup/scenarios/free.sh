@@ -48,24 +48,21 @@ backup free private --yes
 equal "$(on_disks private), $(on_disks other)" '1 1 1, 4 4 4'
 backup restore private - | cmp - dump4
 
-# A forgotten file leaves the disks, although it shares a pack with data that stays.
+# With --purge, a forgotten file leaves the disks, although it shares a pack with data that stays.
 mkdir source
 echo hunter2 >source/secret
 head -c 1M /dev/urandom >source/large
 node files "full path=$work/source period=1w"
 backup run files
-secret=$(sha256sum <source/secret | cut -c -64)
 leaked=$(backup list files --json | jq -r '.[].snapshot')
+pack=$(cd o.data; find -L backup/node/files/data -type f -size +1M)
 rm source/secret
 backup run files
-has_secret() {
-    RESTIC_PASSWORD=$(backup key password files) restic --no-cache --no-lock \
-        -r $1.data/backup/node/files cat blob $secret
-}
-has_secret o
 for snapshot in $leaked; do backup forget files@$snapshot; done
 backup free files --yes
-for host in h o p; do fails_with 'not found' has_secret $host; done
+test -f "o.data/$pack"
+backup free files --yes --purge
+for host in h o p; do not test -e "$host.data/$pack"; done
 backup verify files
 
 copies=$(echo {h,o,p}.data/backup/node/$(readlink o.data/backup/node/db))
