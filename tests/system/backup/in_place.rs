@@ -178,7 +178,8 @@ fn the_overwrite_rule_spares_what_is_written_while_a_file_waits() {
             strace -fo $s.trace -e trace=fsync -e inject=fsync:signal=STOP:when=1 \\
                 {RESTORE} web:$s/sub/two --in-place --overwrite {rule} --json > $s.json &
             until grep -q 'stopped by' $s.trace; do kill -0 $! || exit; sleep 0.02; done
-            read -r pid _ < $s.trace; echo edited > $s/sub/two; kill -CONT $pid; wait $!
+            echo edited > $s/sub/two
+            kill -CONT $(grep 'stopped by' $s.trace | cut -d' ' -f1); wait $!
             echo $(jq .kept $s.json) $(cat $s/sub/two)"
         ));
         assert_eq!(outcome, expected, "{rule}");
