@@ -130,7 +130,12 @@ impl Placement for AmongFiles<'_> {
         self.overwrite.decide(entry, &self.through_directory(path))
     }
 
-    fn decide_again(&self, path: &Path, file: &WholeFile) -> io::Result<Action> {
+    /// Verifies the file first, because that can take long.
+    fn decide_again(&self, path: &Path, file: &mut WholeFile) -> io::Result<Action> {
+        if let Some(digests) = file.digests.take() {
+            digests.check(file.staged.file.try_clone().and_then(digest_on_disk))?;
+        }
+
         self.overwrite.decide(&file.entry, &file.staged.beside(name(path)))
     }
 
@@ -228,12 +233,8 @@ impl Placement for AmongFiles<'_> {
         path: &Path,
         staged: Staged,
         action: Action,
-        digests: Option<Digests>,
+        _: Option<Digests>,
     ) -> io::Result<()> {
-        if let Some(digests) = digests {
-            digests.check(staged.file.try_clone().and_then(digest_on_disk))?;
-        }
-
         staged.install(name(path), action == Action::Replace)
     }
 

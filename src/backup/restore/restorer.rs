@@ -69,7 +69,7 @@ pub(super) trait Placement {
     /// Decides on the saved `entry`, given what is at `path`.
     fn decide(&self, path: &Path, entry: &Entry) -> io::Result<Action>;
     /// Decides on a file just before it gets its name. Others may have changed `path` meanwhile.
-    fn decide_again(&self, _path: &Path, file: &WholeFile) -> io::Result<Action> {
+    fn decide_again(&self, _path: &Path, file: &mut WholeFile) -> io::Result<Action> {
         Ok(file.action)
     }
     /// Returns whether what is at `path` stays as it is, with all that is in it.
@@ -543,8 +543,8 @@ impl<'a, P: Placement> Restorer<'a, P> {
         Ok(())
     }
 
-    fn install_file(&mut self, file: WholeFile) -> io::Result<()> {
-        let action = self.placement.decide_again(&self.outcome.path, &file)?;
+    fn install_file(&mut self, mut file: WholeFile) -> io::Result<()> {
+        let action = self.placement.decide_again(&self.outcome.path, &mut file)?;
         if action == Action::Keep {
             self.count(action, 0);
             return Ok(());
