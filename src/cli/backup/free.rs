@@ -30,7 +30,7 @@ pub struct Args {
     #[arg(short, long)]
     yes: bool,
     /// Also rewrite the files that have only a little unused data, as for a secret that was backed
-    /// up by mistake. This can copy most of the node's data.
+    /// up by mistake. This can copy most of the node's data, before the command asks.
     #[arg(long)]
     purge: bool,
 }

@@ -258,6 +258,10 @@ impl PruneJob {
                 "no space to prune: {}; free some space on that disk",
                 describe(&deferred)
             ))),
+            // Later prunes leave the packs that are mostly in use.
+            Some(deferred) if *mode == PruneMode::Purge => {
+                Ok(format!("{text}deferred = {}; repeat the purge\n", describe(&deferred)))
+            }
             Some(deferred) => Ok(format!(
                 "{text}deferred = {}; pruning continues after the grace period\n",
                 describe(&deferred)
