@@ -168,14 +168,16 @@ fn an_interrupted_batch_leaves_each_file_old_or_new() {
 #[test]
 fn the_overwrite_rule_spares_what_is_written_while_a_file_waits() {
     let Some(runs) = backed_up().filter(|_| has_programs(&["strace"])) else { return };
-    for (rule, prepare, expected) in [
-        ("if-newer", "touch -d 2000-01-01 $s/sub/two", "1 edited"),
-        ("never", "rm $s/sub/two", "1 edited"),
-        ("always", "true", "0 two"),
+    // The restore is stopped at a call after the file's data, and before its rename.
+    for (rule, call, prepare, expected) in [
+        ("if-newer", "fsync", "touch -d 2000-01-01 $s/sub/two", "1 edited"),
+        ("if-newer --verify", "/^fadvise", "touch -d 2000-01-01 $s/sub/two", "1 edited"),
+        ("never", "fsync", "rm $s/sub/two", "1 edited"),
+        ("always", "fsync", "true", "0 two"),
     ] {
         let outcome = runs.sh(&format!(
             "{prepare}; : > $s.trace
-            strace -fo $s.trace -e trace=fsync -e inject=fsync:signal=STOP:when=1 \\
+            strace -fo $s.trace -e trace={call} -e inject={call}:signal=STOP:when=1 \\
                 {RESTORE} web:$s/sub/two --in-place --overwrite {rule} --json > $s.json &
             until grep -q 'stopped by' $s.trace; do kill -0 $! || exit; sleep 0.02; done
             echo edited > $s/sub/two
