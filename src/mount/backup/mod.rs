@@ -33,9 +33,8 @@
 //! is thus stable across lookups and hosts, and shared by hard links. A table of the inodes that
 //! the kernel holds, 80 bytes each, prevents collisions.
 //!
-//! Nothing needs invalidation. The kernel caches nothing down to `files/`, and everything below is
-//! immutable. One loaded index serves all snapshots of a node (`backup/read/browse/`). Reads that
-//! may wait for a disk or a peer run on their own threads.
+//! One loaded index serves all snapshots of a node (`backup/read/browse/`). Reads that may wait for
+//! a disk or a peer run on their own threads.
 
 pub(in crate::mount) mod access;
 pub(crate) mod snapshots;
