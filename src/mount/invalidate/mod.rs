@@ -227,6 +227,11 @@ fn inotify_input(
     if !mount.inotify.replay.is_open() {
         return input;
     }
+
+    // Another session records a stream, but this kernel reports the `close` that waits for that.
+    let closing = mount.core.pending.waiters.closing_streams().into_iter();
+    let closing = Vec::from_iter(closing.filter_map(|fh| Some(mount.core.handles.get(fh)?.ino)));
+
     let is_indeterminate = mount.core.invalidation.indeterminate.is_active();
     let tree = mount.core.cluster.tree();
     for applied in &batch.applied {
@@ -247,6 +252,9 @@ fn inotify_input(
         let with_origin = |event| match event {
             inotify::Event::Made { .. } | inotify::Event::Written { .. } if is_draft => {
                 inotify::ReplayInput::Foreign(event)
+            }
+            inotify::Event::Closed { ino, .. } if closing.contains(&ino) => {
+                inotify::ReplayInput::Own(event)
             }
             _ if is_own => inotify::ReplayInput::Own(event),
             _ => inotify::ReplayInput::Foreign(event),

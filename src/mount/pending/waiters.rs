@@ -172,6 +172,16 @@ impl Waiters {
         self.table.lock().waiting.range((wait, 0)..=(wait, u64::MAX)).next().is_some()
     }
 
+    /// Returns the handles of the backup streams whose last `close` waits for its snapshot.
+    pub(crate) fn closing_streams(&self) -> Vec<u64> {
+        let table = self.table.lock();
+        let closes = table.waiting.range((Wait::Close(0), 0)..).map_while(|(id, _)| match id.0 {
+            Wait::Close(fh) => Some(fh),
+            _ => None,
+        });
+        closes.collect()
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.table.lock().closed
     }

@@ -2,6 +2,7 @@
 
 use super::{SOON, keepfs, run_script, three_replicas, wait_for_exit};
 use crate::support::cluster::Cluster;
+use crate::support::watcher::Watcher;
 use crate::support::{KEEPFS, can_mount, eventually};
 use std::path::Path;
 use std::process::Child;
@@ -118,6 +119,34 @@ fn every_host_reports_snapshots_as_they_come_and_go() {
             soon grep "removed .*/$first" $said.all; grep -c /snapshots/2 $said.all
         done"#;
     assert_eq!(run_script(&Cluster::start(2), script), "3\n3");
+}
+
+/// W1, W3: each host gets one CLOSE_WRITE for a stream, although no mount records it.
+#[test]
+fn a_stream_is_closed_once_on_each_host() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::start(2);
+    cluster.sh("mkdir $a/marks $a/backup/node/n; echo first >$a/backup/node/n/backup");
+    let mut watchers = [0, 1].map(|host| {
+        Watcher::new(&[&cluster.path(host, "backup/node/n"), &cluster.path(host, "marks")])
+    });
+
+    // The other host's mark is reported after all earlier changes.
+    let mut closes_until = |mark: &str| {
+        cluster.sh(&format!("mkdir $b/marks/{mark}0 $a/marks/{mark}1"));
+        [0, 1].map(|host| {
+            let events = watchers[host].events_until(&format!("CREATE,ISDIR {mark}{host}"));
+            events.iter().filter(|it| it.description == "CLOSE_WRITE backup").count()
+        })
+    };
+    closes_until("begin");
+
+    for writer in ["a", "b"] {
+        cluster.sh(&format!("echo dump >${writer}/backup/node/n/backup"));
+        assert_eq!(closes_until(writer), [1, 1], "written on {writer}");
+    }
 }
 
 fn read_output(path: &Path) -> String {
