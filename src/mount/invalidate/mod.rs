@@ -228,7 +228,7 @@ fn inotify_input(
         return input;
     }
 
-    // Another session records a stream, but this kernel reports the `close` that waits for that.
+    // Another session records a stream, but this kernel reports its writes and its `close`.
     let closing = mount.core.pending.waiters.closing_streams().into_iter();
     let closing = Vec::from_iter(closing.filter_map(|fh| Some(mount.core.handles.get(fh)?.ino)));
 
@@ -253,7 +253,9 @@ fn inotify_input(
             inotify::Event::Made { .. } | inotify::Event::Written { .. } if is_draft => {
                 inotify::ReplayInput::Foreign(event)
             }
-            inotify::Event::Closed { ino, .. } if closing.contains(&ino) => {
+            inotify::Event::Written { ino, .. } | inotify::Event::Closed { ino, .. }
+                if closing.contains(&ino) =>
+            {
                 inotify::ReplayInput::Own(event)
             }
             _ if is_own => inotify::ReplayInput::Own(event),

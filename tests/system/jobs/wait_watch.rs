@@ -121,7 +121,7 @@ fn every_host_reports_snapshots_as_they_come_and_go() {
     assert_eq!(run_script(&Cluster::start(2), script), "3\n3");
 }
 
-/// W1, W3: each host gets one CLOSE_WRITE for a stream, although no mount records it.
+/// W1, W3: a stream's events end with one CLOSE_WRITE on each host, although no mount records it.
 #[test]
 fn a_stream_is_closed_once_on_each_host() {
     if !can_mount() {
@@ -138,7 +138,9 @@ fn a_stream_is_closed_once_on_each_host() {
         cluster.sh(&format!("mkdir $b/marks/{mark}0 $a/marks/{mark}1"));
         [0, 1].map(|host| {
             let events = watchers[host].events_until(&format!("CREATE,ISDIR {mark}{host}"));
-            events.iter().filter(|it| it.description == "CLOSE_WRITE backup").count()
+            let events = events.into_iter().map(|it| it.description);
+            let from_close = events.skip_while(|it| it != "CLOSE_WRITE backup");
+            from_close.filter(|it| ["CLOSE_WRITE backup", "MODIFY backup"].contains(&&**it)).count()
         })
     };
     closes_until("begin");
