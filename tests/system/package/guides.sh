@@ -49,6 +49,8 @@ start_postgres() {
 
 run_sh() { timeout 120 bash -eo pipefail -c "$1"; }
 failing() { ! run_sh "$1"; }
+# The hosts have no terminal on which a command could ask.
+confirmed() { run_sh "${1%$'\n'} --yes"; }
 # It must still run after three seconds.
 service() { timeout 3 bash -ec "$1" && false || [ $? = 124 ]; }
 
