@@ -13,57 +13,146 @@ use std::sync::Arc;
 /// The size limit of a cached file. keepfs writes much smaller packs, but those of stock restic can
 /// reach 128 MiB (`--pack-size`) plus one blob.
 const MAX_FILE_BYTES: u64 = 16 * BACKUP_PACK_BYTES;
-/// The cache's capacity: one file being read and one being read ahead.
-const MAX_FILES: usize = 2;
+/// A restore reads a pack of trees beside those of data, and reads ahead.
+const MAX_FILES: usize = 4;
+/// Above this size in bytes, only one file being read and one being read ahead are kept.
+const MAX_BYTES: u64 = (MAX_FILES as u64 + 1) * BACKUP_PACK_BYTES;
+const MIN_FILES: usize = 2;
 
-/// The most recently fetched files, newest last.
+type Content = Arc<Vec<u8>>;
+
 #[derive(Default)]
-pub struct MemoryCache(Mutex<VecDeque<(FileKey, Arc<Vec<u8>>)>>);
+pub struct MemoryCache {
+    /// The most recently used is last.
+    files: Mutex<VecDeque<(FileKey, Content)>>,
+    /// Held during a fetch, so that the threads of a reader do not each fetch the same file.
+    fetching: Mutex<()>,
+}
 
 impl MemoryCache {
-    pub fn get(&self, file: FileKey) -> Option<Arc<Vec<u8>>> {
-        let files = self.0.lock();
-        files.iter().find(|(key, _)| *key == file).map(|(_, content)| content.clone())
+    /// Returns the content of `file`, and calls `fetch` for it unless it is cached.
+    pub fn get_or_fetch(
+        &self,
+        file: FileKey,
+        fetch: impl FnOnce() -> Result<Vec<u8>, Error>,
+    ) -> Result<Content, Error> {
+        if let Some(content) = self.get(file) {
+            return Ok(content);
+        }
+
+        let _turn = self.fetching.lock();
+        if let Some(content) = self.get(file) {
+            return Ok(content);
+        }
+
+        let content = Arc::new(fetch()?);
+        self.insert(file, content.clone());
+        Ok(content)
     }
 
-    /// Reads `length` bytes, checks their SHA-256 and caches them as `file`. Evicts the oldest file
-    /// if the cache is full.
-    pub fn insert(&self, file: FileKey, length: u64, data: &mut dyn Read) -> Result<(), Error> {
-        if length > MAX_FILE_BYTES {
-            return Err(Error::Backup(format!(
-                "a file of {length} bytes is too large for the memory cache"
-            )));
-        }
-        // Allocate once: a growing vector can take twice the memory.
-        let mut content = Vec::with_capacity(length as usize);
-        let read = data.take(length).read_to_end(&mut content);
-        read.map_err(Error::network("fetch a file from", "a peer"))?;
-        if FileId::of(&content) != file.1 {
-            return Err(Error::Backup(
-                "checksum mismatch: the fetched data has a different SHA-256".into(),
-            ));
-        }
-        let mut files = self.0.lock();
-        if files.len() == MAX_FILES {
+    fn get(&self, file: FileKey) -> Option<Content> {
+        let mut files = self.files.lock();
+        let position = files.iter().position(|(key, _)| *key == file)?;
+
+        let (_, content) = files.remove(position)?;
+        files.push_back((file, content.clone()));
+        Some(content)
+    }
+
+    fn insert(&self, file: FileKey, content: Content) {
+        let mut files = self.files.lock();
+        files.push_back((file, content));
+
+        while files.len() > MIN_FILES {
+            let bytes: u64 = files.iter().map(|(_, content)| content.len() as u64).sum();
+            if files.len() <= MAX_FILES && bytes <= MAX_BYTES {
+                break;
+            }
             files.pop_front();
         }
-        files.push_back((file, Arc::new(content)));
-        Ok(())
     }
+}
+
+/// Reads the `length` bytes of the file `id`, and checks their SHA-256.
+pub fn receive(id: FileId, length: u64, data: &mut dyn Read) -> Result<Vec<u8>, Error> {
+    if length > MAX_FILE_BYTES {
+        return Err(Error::Backup(format!(
+            "a file of {length} bytes is too large for the memory cache"
+        )));
+    }
+
+    // Allocate once: a growing vector can take twice the memory.
+    let mut content = Vec::with_capacity(length as usize);
+    let read = data.take(length).read_to_end(&mut content);
+    read.map_err(Error::network("fetch a file from", "a peer"))?;
+
+    if FileId::of(&content) != id {
+        return Err(Error::Backup(
+            "checksum mismatch: the fetched data has a different SHA-256".into(),
+        ));
+    }
+    Ok(content)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::backup::file_id::FileKind;
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn pack(name: u8) -> FileKey {
+        (FileKind::Pack, FileId::of(&[name]))
+    }
 
     #[test]
-    fn the_largest_restic_pack_fits_in_the_cache() {
-        let (cache, pack) = (MemoryCache::default(), vec![7; 136 << 20]);
-        let file = (FileKind::Pack, FileId::of(&pack));
-        cache.insert(file, pack.len() as u64, &mut &pack[..]).unwrap();
-        assert!(*cache.get(file).unwrap() == pack);
-        let endless = cache.insert(file, u64::MAX, &mut std::io::repeat(7));
+    fn the_largest_restic_pack_is_received() {
+        let pack = vec![7; 136 << 20];
+        let id = FileId::of(&pack);
+        assert!(receive(id, pack.len() as u64, &mut &pack[..]).unwrap() == pack);
+
+        let endless = receive(id, u64::MAX, &mut std::io::repeat(7));
         assert!(endless.unwrap_err().to_string().contains("too large for the memory cache"));
+    }
+
+    #[test]
+    fn the_file_that_was_unused_for_longest_goes() {
+        // The MiB of each file, the files that are read, and those that are fetched.
+        for (mebibytes, reads, expected) in [
+            (17, "tatbtctdt", "tabcd"),
+            (17, "abcdabcd", "abcd"),
+            (17, "abcdea", "abcdea"),
+            (136, "abab", "ab"),
+            (136, "abca", "abca"),
+        ] {
+            let cache = MemoryCache::default();
+            let mut fetched = String::new();
+            for name in reads.bytes() {
+                let fetch = || {
+                    fetched.push(name.into());
+                    Ok(vec![0; mebibytes << 20])
+                };
+                cache.get_or_fetch(pack(name), fetch).unwrap();
+            }
+            assert_eq!(fetched, expected, "{reads}");
+        }
+    }
+
+    #[test]
+    fn threads_share_one_fetch() {
+        let cache = MemoryCache::default();
+        let start = Barrier::new(8);
+        let fetches = AtomicUsize::new(0);
+        let fetch = || {
+            fetches.fetch_add(1, Ordering::Relaxed);
+            Ok(vec![7; 8 << 20])
+        };
+
+        let read = || {
+            start.wait();
+            cache.get_or_fetch(pack(0), fetch).unwrap();
+        };
+        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(read))));
+        assert_eq!(fetches.into_inner(), 1);
     }
 }

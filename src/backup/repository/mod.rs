@@ -212,14 +212,14 @@ impl Repository {
 
     /// Returns a file from the memory cache, fetching it if necessary.
     fn fetch_into_memory(&self, kind: FileKind, id: FileId) -> Result<Arc<Vec<u8>>, Error> {
-        if let Some(content) = self.memory_cache.get((kind, id)) {
-            return Ok(content);
-        }
-        self.download(kind, id, &mut |length, data| {
-            self.memory_cache.insert((kind, id), length, data)
-        })?;
-        let evicted = || Error::Backup("too many concurrent reads for the memory cache".into());
-        self.memory_cache.get((kind, id)).ok_or_else(evicted)
+        self.memory_cache.get_or_fetch((kind, id), || {
+            let mut content = Vec::new();
+            self.download(kind, id, &mut |length, data| {
+                content = memory_cache::receive(id, length, data)?;
+                Ok(())
+            })?;
+            Ok(content)
+        })
     }
 
     /// Returns each peer's inventory, or the error from requesting it.
