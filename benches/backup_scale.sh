@@ -11,7 +11,7 @@ parts=${*:2}
 work=$(mktemp -d)
 cd "$work"
 daemon= nodes=mount/backup/node address=127.0.0.1:${PORT:-27100}
-trap 'stop; rm -rf --one-file-system "$work"' EXIT
+trap 'stop; chattr -i mount 2>/dev/null || :; rm -rf --one-file-system "$work"' EXIT
 
 start() {
     rm -rf data key
