@@ -5,7 +5,7 @@ for host in h o p; do end $host; begin $host; done
 store() {
     head -c "$1" /dev/urandom >source/file
     backup run vault >/dev/null
-    backup list vault --json | jq -r 'map(.snapshot) | max'
+    backup list vault --json | jq -r 'last.snapshot'
 }
 has_snapshot() { compgen -G "$1/snapshots/${2##*-}*" >/dev/null; }
 is_bad() { prints '"bad"' backup list vault --json; }
