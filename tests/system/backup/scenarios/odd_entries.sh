@@ -33,7 +33,7 @@ for host in o h; do
     equal "$(cat back-$host/{day,db/busy} | xargs)" '2 calm'
     backup restore $host:$top rest-$host --exclude busy
     backup ls $host:$top/db
-    prints "$top/day" backup diff "$host@$(ls $nodes/$host/snapshots | head -n 1)"
+    prints "$top/day" backup diff "$host@$(backup list $host --json | jq -r first.snapshot)"
     prints "$(sed -n 's/^snapshot = //p' $nodes/$host/run)" backup verify $host
 
     # The busy file hides no loss, and does not keep one from being accepted.
