@@ -45,17 +45,33 @@ impl Unlisted {
         repository: &Repository,
     ) -> Result<Unlisted, Error> {
         let store = &repository.store;
-        let unlisted = Unlisted::of(catalog, node, store)?;
-        if unlisted.unknown.is_empty() {
-            return Ok(unlisted);
+        let ask = |unknown: &BTreeSet<FileId>| {
+            let files = Vec::from_iter(unknown.iter().map(|id| (FileKind::Snapshot, *id)));
+            repository.pruned_at_peers(&files).iter().for_each(|(_, id)| store.note_pruned(*id));
+
+            // After a start, the local catalog can be older than the files.
+            catalog.now().map(drop)
+        };
+
+        Unlisted::after_asking(|| Unlisted::of(catalog, node, store), ask)
+    }
+
+    /// Looks again until the peers were asked about each unknown snapshot. A running prune removes
+    /// further manifests while they answer.
+    fn after_asking(
+        mut look: impl FnMut() -> Result<Unlisted, Error>,
+        mut ask: impl FnMut(&BTreeSet<FileId>) -> Result<(), Error>,
+    ) -> Result<Unlisted, Error> {
+        let mut asked = BTreeSet::new();
+        loop {
+            let unlisted = look()?;
+            if unlisted.unknown.is_subset(&asked) {
+                return Ok(unlisted);
+            }
+
+            ask(&unlisted.unknown)?;
+            asked.extend(unlisted.unknown);
         }
-
-        let files = Vec::from_iter(unlisted.unknown.iter().map(|id| (FileKind::Snapshot, *id)));
-        repository.pruned_at_peers(&files).iter().for_each(|(_, id)| store.note_pruned(*id));
-
-        // After a start, the local catalog can be older than the files.
-        catalog.now()?;
-        Unlisted::of(catalog, node, store)
     }
 }
 
@@ -101,4 +117,32 @@ fn newest_manifests(store: &Store) -> Result<BTreeMap<String, String>, Error> {
 
     let key = |path: &str| Some(short_id(sidecar::parse(path)?.0).to_owned());
     Ok(paths.into_iter().filter_map(|path| Some((key(&path)?, path))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(names: &str) -> BTreeSet<FileId> {
+        names.bytes().map(|name| FileId::of(&[name])).collect()
+    }
+
+    #[test]
+    fn a_snapshot_is_unknown_only_after_the_peers_were_asked_about_it() {
+        // What each look finds unknown, the number of questions, and the result.
+        for (looks, expected_questions, unknown) in
+            [("", 0, ""), ("a,", 1, ""), ("a,a", 1, "a"), ("a,b,", 2, ""), ("a,ab,a", 2, "a")]
+        {
+            let mut rest = looks.split(',').map(ids);
+            let look = || Ok(Unlisted { pruned: ids(""), unknown: rest.next().unwrap() });
+            let mut questions = 0;
+            let ask = |_: &BTreeSet<FileId>| {
+                questions += 1;
+                Ok(())
+            };
+
+            let result = Unlisted::after_asking(look, ask).unwrap();
+            assert_eq!((questions, result.unknown), (expected_questions, ids(unknown)), "{looks}");
+        }
+    }
 }
