@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 /// Some paths, and how much is needed of each.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Needs(BTreeMap<PathBuf, Detail>);
 
 impl Needs {

@@ -70,6 +70,18 @@ soon grep doomed events; took_little watch "$before"
 echo 1 >o/top/data/late; wait $waiter; soon grep late events
 rm o/top/data/late; soon grep 'removed.*late' events; kill $watcher
 
+# The list of watchers needs neither the data that they watch nor what others watch.
+if [ -z "$release" ]; then
+    ln -s data o/top/live
+    keepfs watch --recursive o/top/live -- true & near=$!
+    keepfs watch o/top/wide -- true & far=$!
+    keepfs watchers --wait --hosts 1 o/top/data >got
+    keepfs watchers --wait --hosts 1 o/top/wide >got
+    on all watchers --wait --json /top/data/large >got
+    equal "$(jq -r '.[] | .path + " " + .version' got)" '/top/live current'
+    kill $near $far
+fi
+
 # Links are followed, also to a directory with a role.
 mkdir o/top/{ephemeral,numbered,queue}
 keepfs role o/top/ephemeral ephemeral; keepfs role o/top/numbered sequential

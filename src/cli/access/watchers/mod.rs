@@ -6,6 +6,7 @@ mod remote;
 
 use super::TargetArgs;
 use super::watch::EntrySource;
+use crate::client::Detail;
 use crate::cluster::watchers::Watcher;
 use crate::error::Error;
 use std::io;
@@ -32,6 +33,11 @@ pub trait WatcherAccess: EntrySource + Send {
     /// Returns the watchers of all paths. Fails if this host cannot know them.
     fn watchers(&self) -> Result<Vec<Watcher>, Error>;
     fn read_link(&self, at: &Path) -> Option<PathBuf>;
+
+    /// Adds this much of each path to what the source has. A mount has everything.
+    fn include(&mut self, _wanted: &[(&str, Detail)]) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// A path whose symbolic links are resolved up to the tree, and not within it.
@@ -61,7 +67,7 @@ impl TargetArgs {
 
     pub fn to_list_watchers(&self, place: &Place) -> Result<Box<dyn WatcherAccess>, Error> {
         match self.is_remote() {
-            true => Ok(Box::new(remote::connect(self)?)),
+            true => Ok(Box::new(remote::RemoteWatchers::connect(self, place)?)),
             false => Ok(Box::new(mounted::MountedWatchers { root: place.root.clone() })),
         }
     }

@@ -3,12 +3,14 @@
 use super::{Place, RECORD_MODE, RecordFile, WatcherAccess};
 use crate::admin::find_mount::destination;
 use crate::cli::access::needs::Needs;
+use crate::cli::access::watch::{EntrySource, EntryState};
 use crate::cli::access::{RemoteTree, TargetArgs};
 use crate::client::{Detail, failed};
 use crate::cluster::watchers::{self, DIRECTORY, RECORD_XATTR, Watcher};
 use crate::error::Error;
 use crate::observer::ObserverKind;
 use rustix::process::geteuid;
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -80,28 +82,63 @@ impl RecordFile for RemoteRecord {
     }
 }
 
-/// Fetches the whole tree, because the watchers of a path may also watch what is around it.
-pub(super) fn connect(site: &TargetArgs) -> Result<RemoteTree, Error> {
-    RemoteTree::connect(site, ObserverKind::Reader, &Needs::whole_tree())
+/// Has the records, the path in question, and what has been [included](WatcherAccess::include).
+pub(super) struct RemoteWatchers {
+    site: TargetArgs,
+    needs: Needs,
+    remote: RemoteTree,
 }
 
-impl WatcherAccess for RemoteTree {
+impl RemoteWatchers {
+    pub fn connect(site: &TargetArgs, place: &Place) -> Result<RemoteWatchers, Error> {
+        let needs = Needs::of([directory()], Detail::Whole).and([&place.in_tree], Detail::Listing);
+        let remote = RemoteTree::connect(site, ObserverKind::Reader, &needs)?;
+
+        Ok(RemoteWatchers { site: site.clone(), needs, remote })
+    }
+}
+
+impl EntrySource for RemoteWatchers {
+    fn stat(&self, at: &Path) -> io::Result<EntryState> {
+        self.remote.stat(at)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
+        self.remote.list(directory)
+    }
+}
+
+impl WatcherAccess for RemoteWatchers {
     fn root(&self) -> &Path {
         Path::new(ROOT)
     }
 
     fn catch_up(&self) -> Result<(), Error> {
-        self.unless_refused(self.files.catch_up())?
-            .map_err(Error::file("get the latest changes of", ROOT))
+        let outcome = self.remote.unless_refused(self.remote.files.catch_up())?;
+        outcome.map_err(Error::file("get the latest changes of", ROOT))
     }
 
     fn watchers(&self) -> Result<Vec<Watcher>, Error> {
-        self.observer.check()?;
-        self.resolve(&directory())?;
-        Ok(watchers::all(&self.files.cluster().tree()))
+        self.remote.observer.check()?;
+        self.remote.resolve(&directory())?;
+        Ok(watchers::all(&self.remote.files.cluster().tree()))
     }
 
     fn read_link(&self, at: &Path) -> Option<PathBuf> {
-        RemoteTree::read_link(self, at)
+        self.remote.read_link(at)
+    }
+
+    fn include(&mut self, wanted: &[(&str, Detail)]) -> Result<(), Error> {
+        let add = |needs: Needs, (path, detail): &(&str, Detail)| needs.and([path], *detail);
+        let needs = wanted.iter().fold(self.needs.clone(), add);
+        if needs == self.needs || self.needs.are_too_many() {
+            return Ok(());
+        }
+
+        self.remote = RemoteTree::connect(&self.site, ObserverKind::Reader, &needs)?;
+        self.needs = needs;
+
+        // This may be another replica, which is behind.
+        self.catch_up()
     }
 }

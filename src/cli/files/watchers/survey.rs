@@ -6,6 +6,7 @@
 use crate::admin::find_mount::destination;
 use crate::cli::access::watchers::WatcherAccess;
 use crate::cli::files::watch::snapshot::{NO_ENTRIES, WatchSnapshot};
+use crate::client::Detail;
 use crate::cluster::watchers::{Record, Watcher};
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,26 +40,34 @@ type Scope = (String, bool, BTreeSet<u64>);
 
 /// Returns the watchers that a change at or below `path`, from the root of the tree, can start.
 pub fn survey(access: &mut dyn WatcherAccess, path: &Path) -> Result<Vec<Row>, Error> {
+    let mut watchers = access.watchers()?;
+    let ways = watchers.iter().map(|it| (&*it.record.path, Detail::Entry));
+    access.include(&Vec::from_iter(ways))?;
+
     let asked = Forms::of(access, path);
     let is_directory = access.stat(&asked.resolved).is_ok_and(|it| it.is_directory);
     let mut forms = BTreeMap::new();
-    let mut versions: BTreeMap<Scope, Option<u64>> = BTreeMap::new();
-
-    let mut rows = Vec::new();
-    for watcher in access.watchers()? {
-        let Record { path, recursive, progress, .. } = &watcher.record;
+    watchers.retain(|watcher| {
+        let Record { path, recursive, .. } = &watcher.record;
         let watched = forms.entry(path.clone()).or_insert_with(|| Forms::of(access, path.as_ref()));
         let levels = if *recursive || watcher.is_private { usize::MAX } else { 1 };
-        if !asked.concerns(watched, levels - usize::from(is_directory)) {
-            continue;
-        }
+        asked.concerns(watched, levels - usize::from(is_directory))
+    });
 
+    let detail = |record: &Record| if record.recursive { Detail::Names } else { Detail::Listing };
+    let contents = watchers.iter().map(|it| (&*it.record.path, detail(&it.record)));
+    access.include(&Vec::from_iter(contents))?;
+
+    let mut versions: BTreeMap<Scope, Option<u64>> = BTreeMap::new();
+    let mut rows = Vec::new();
+    for watcher in watchers {
+        let Record { path, recursive, progress, .. } = &watcher.record;
         let scope = (path.clone(), *recursive, progress.unread.clone());
         let current = match versions.get(&scope) {
             _ if watcher.is_private => None,
             Some(known) => *known,
             None => {
-                let found = current_version(access, watched, &watcher.record)?;
+                let found = current_version(access, &watcher.record)?;
                 *versions.entry(scope).or_insert(found)
             }
         };
@@ -73,11 +82,8 @@ pub fn survey(access: &mut dyn WatcherAccess, path: &Path) -> Result<Vec<Row>, E
 }
 
 /// Returns the version that the watcher will record, or `None` if this user cannot tell.
-fn current_version(
-    access: &mut dyn WatcherAccess,
-    watched: &Forms,
-    record: &Record,
-) -> Result<Option<u64>, Error> {
+fn current_version(access: &mut dyn WatcherAccess, record: &Record) -> Result<Option<u64>, Error> {
+    let watched = Forms::of(access, record.path.as_ref());
     if !watched.resolved.starts_with(access.root()) {
         return Ok(Some(NO_ENTRIES));
     }
