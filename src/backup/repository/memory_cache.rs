@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io::Read;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The size limit of a cached file. keepfs writes much smaller packs, but those of stock restic can
 /// reach 128 MiB (`--pack-size`) plus one blob.
@@ -26,7 +27,15 @@ pub struct MemoryCache {
     /// The most recently used is last.
     files: Mutex<VecDeque<(FileKey, Content)>>,
     /// Held during a fetch, so that the threads of a reader do not each fetch the same file.
-    fetching: Mutex<()>,
+    fetching: Mutex<Option<Failure>>,
+}
+
+/// The last fetch that has failed. It answers all who were waiting for the same file then, so
+/// that a silent peer costs them one timeout together.
+struct Failure {
+    file: FileKey,
+    ended: Instant,
+    message: String,
 }
 
 impl MemoryCache {
@@ -40,12 +49,21 @@ impl MemoryCache {
             return Ok(content);
         }
 
-        let _turn = self.fetching.lock();
+        let asked = Instant::now();
+        let mut failure = self.fetching.lock();
         if let Some(content) = self.get(file) {
             return Ok(content);
         }
+        if let Some(shared) = failure.as_ref().filter(|it| it.file == file && it.ended > asked) {
+            return Err(Error::Backup(shared.message.clone()));
+        }
 
-        let content = Arc::new(fetch()?);
+        let fetched = fetch();
+        if let Err(Error::Backup(message)) = &fetched {
+            *failure = Some(Failure { file, ended: Instant::now(), message: message.clone() });
+        }
+
+        let content = Arc::new(fetched?);
         self.insert(file, content.clone());
         Ok(content)
     }
@@ -100,6 +118,7 @@ mod tests {
     use crate::backup::file_id::FileKind;
     use std::sync::Barrier;
     use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
 
     fn pack(name: u8) -> FileKey {
         (FileKind::Pack, FileId::of(&[name]))
@@ -154,5 +173,28 @@ mod tests {
         };
         std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(read))));
         assert_eq!(fetches.into_inner(), 1);
+    }
+
+    #[test]
+    fn a_failure_answers_only_those_who_waited_for_that_file() {
+        let hour = Duration::from_secs(3600);
+        let now = Instant::now();
+
+        // The file that has failed, when it did, and what a reader of file 0 gets.
+        for (failed, ended, expected) in [
+            (0, now + hour, "backup: shared"),
+            (1, now + hour, "backup: own"),
+            (0, now, "backup: own"),
+        ] {
+            let cache = MemoryCache::default();
+            let failure = Failure { file: pack(failed), ended, message: "shared".into() };
+            *cache.fetching.lock() = Some(failure);
+
+            let read = cache.get_or_fetch(pack(0), || Err(Error::Backup("own".into())));
+            let kept = cache.fetching.lock().take().unwrap();
+
+            assert_eq!(read.unwrap_err().to_string(), expected);
+            assert_eq!(format!("backup: {}", kept.message), expected);
+        }
     }
 }
