@@ -46,6 +46,32 @@ fn a_large_directory_is_paged_in_order_while_it_changes() {
     );
 }
 
+/// Small reads use the live tree, and the others a frozen copy.
+#[test]
+fn every_read_shows_the_write_just_before_it() {
+    let Some(cluster) = start(1) else { return };
+    let api = cluster.console(0, Role::Viewer);
+
+    // The depth of the directory, and the number of its other files.
+    for (depth, others) in [(1, 0), (2, 128), (31, 0), (33, 0)] {
+        let directory = vec!["d"; depth].join("/");
+        let local = cluster.path(0, &directory);
+        let file = format!("/{directory}/a");
+        fs::create_dir_all(&local).unwrap();
+        (0..others).for_each(|number| fs::write(local.join(format!("z{number}")), "").unwrap());
+
+        for text in ["1", "22", "333"] {
+            fs::write(local.join("a"), text).unwrap();
+            assert_eq!(read(&api, "content", &file, &[])["text"], text, "{file}");
+            assert_eq!(api.get("tree/download", &[("path", &file)]).text(), text, "{file}");
+
+            let listing = read(&api, "list", &format!("/{directory}"), &[]);
+            assert_eq!(listing["entries"][0]["size"], text.len(), "{file}");
+            assert_eq!(listing["total"], others + 1, "{file}");
+        }
+    }
+}
+
 #[test]
 fn every_listed_name_leads_back_to_its_own_file() {
     let Some(cluster) = start(1) else { return };
