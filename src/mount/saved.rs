@@ -193,7 +193,7 @@ impl Mount {
             snapshot_inodes: snapshots.inodes.save(),
             past_views: past_views.save(),
             files: SavedFiles {
-                handles: handles.save(&mut handle_details),
+                handles: handles.save(tree, &mut handle_details),
                 kernel: cache.save(),
                 locks: locks.save(tree),
                 tickets: tickets.save(waiters),

@@ -1,6 +1,7 @@
 //! The state of one open file, which FUSE requests refer to by its handle number.
 
 use super::Truncation;
+use super::full_read::FullRead;
 use super::grant::Grant;
 use super::strategy_save::StrategySave;
 use crate::backup_api::snapshots::Snapshot;
@@ -15,7 +16,6 @@ use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 /// The takeover of an ephemeral entry that is due at the first write through a handle.
 #[derive(Clone, Copy, Debug, Default, Encode, Decode)]
@@ -48,8 +48,8 @@ pub struct Handle {
     pub strategy: Option<Box<StrategySave>>,
     /// Whether reads and writes bypass the page cache.
     pub direct: bool,
-    /// The data and time of the last read, if it returned the whole file.
-    pub last_full_read: Mutex<Option<(Vec<u8>, Instant)>>,
+    /// The last read, if it returned the whole file.
+    pub last_full_read: Mutex<Option<FullRead>>,
     /// Whether a single change has covered all of that data since.
     pub(in crate::mount) is_rewritten: AtomicBool,
     /// Set until the first write has transferred an ephemeral entry to the writer.

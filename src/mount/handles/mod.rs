@@ -8,6 +8,7 @@
 
 pub(super) mod emptying;
 mod first_write;
+pub(super) mod full_read;
 pub(super) mod grant;
 mod handle;
 mod held_locks;

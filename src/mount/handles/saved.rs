@@ -3,6 +3,7 @@
 //! Requests for a handle that is not carried over fail with EIO. That is how backup streams,
 //! spooled files and backup requests fail, none of which could be continued.
 
+use super::full_read::FullRead;
 use super::grant::Grant;
 use super::handle::FirstWrite;
 use super::held_locks::HeldLock;
@@ -15,7 +16,7 @@ use crate::mount::commands::Opener;
 use crate::mount::control::Text;
 use crate::mount::handles::Takeover;
 use crate::mount::history::REQUEST_FILE;
-use crate::tree::{Ino, Name, SessionId};
+use crate::tree::{Ino, Name, SessionId, Tree};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -103,7 +104,7 @@ impl Handles {
 
     /// Saves the table and stops journaling. The writers also enter the holdings, where the keeper
     /// records their closes if no daemon comes in time.
-    pub(in crate::mount) fn save(&self, details: &mut HandleDetails) -> SavedHandles {
+    pub(in crate::mount) fn save(&self, tree: &Tree, details: &mut HandleDetails) -> SavedHandles {
         let mut table = self.table.lock();
         let writers = table.handles.values().filter(|handle| handle.is_writable());
         for fh in Vec::from_iter(writers.map(|handle| handle.fh)) {
@@ -113,7 +114,7 @@ impl Handles {
         table.journal = None;
         table.holdings.file = None;
         SavedHandles(
-            table.handles.values().filter_map(|handle| table.save(handle, details)).collect(),
+            table.handles.values().filter_map(|handle| table.save(handle, tree, details)).collect(),
         )
     }
 
@@ -141,7 +142,7 @@ impl Handles {
 
 impl Table {
     /// It names every field, so that a new one does not compile until it is saved or left out.
-    fn save(&self, handle: &Handle, details: &mut HandleDetails) -> Option<SavedHandle> {
+    fn save(&self, handle: &Handle, tree: &Tree, details: &mut HandleDetails) -> Option<SavedHandle> {
         #[rustfmt::skip]
         let Handle {
             fh, ino, flags, session, kind, created, opener, strategy, direct, last_full_read,
@@ -176,7 +177,11 @@ impl Table {
         };
         // Barriers are not saved, so neither is a read that one may have outdated.
         let last_barrier = self.barriers.front().map(|(_, at)| *at);
-        let read = last_full_read.lock().clone().filter(|(_, at)| Some(*at) > last_barrier);
+        let read = last_full_read.lock().filter(|it| it.is_recent() && Some(it.at) > last_barrier);
+        let save_read = |read: FullRead| SavedRead {
+            data: read.equivalent_data(tree, *ino),
+            age: read.at.elapsed(),
+        };
 
         let own_details = Details {
             reads_draft_of: *reads_draft_of,
@@ -200,7 +205,7 @@ impl Table {
             opener: *opener,
             strategy: strategy.as_deref().map(save_strategy),
             direct: *direct,
-            last_full_read: read.map(|(data, at)| SavedRead { data, age: at.elapsed() }),
+            last_full_read: read.map(save_read),
             takeover: *takeover.lock(),
             is_fresh: fresh.iter().any(|it| it.handle.fh == *fh && it.is_fresh()),
             truncates: truncates.load(Ordering::Acquire),
@@ -219,6 +224,7 @@ impl Table {
         details: Details,
     ) {
         let now = Instant::now();
+        let restore_read = |read: SavedRead| FullRead::new(&read.data, now - read.age);
         let restore_strategy = |SavedStrategy { path, progress }| {
             Box::new(StrategySave { path, progress: Mutex::new(progress) })
         };
@@ -238,7 +244,7 @@ impl Table {
             command,
             strategy: saved.strategy.map(restore_strategy),
             direct: saved.direct,
-            last_full_read: saved.last_full_read.map(|read| (read.data, now - read.age)).into(),
+            last_full_read: saved.last_full_read.map(restore_read).into(),
             is_rewritten: true.into(),
             takeover: saved.takeover.into(),
             reads_draft_of: details.reads_draft_of,

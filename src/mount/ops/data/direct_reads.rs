@@ -7,14 +7,11 @@
 
 use crate::mount::Mount;
 use crate::mount::handles::Handle;
+use crate::mount::handles::full_read::FullRead;
 use crate::procfs::processes::process_of;
 use crate::tree::{Ino, Refusal};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
-
-/// How long after a full read the next read counts as its continuation. A later read is looking for
-/// new data.
-const CONTINUATION_WINDOW: Duration = Duration::from_secs(1);
+use std::time::Instant;
 
 impl Mount {
     /// Returns whether to read the file with direct I/O.
@@ -37,12 +34,8 @@ impl Mount {
         let (mut whole, tree) = (handle.last_full_read.lock(), self.core.cluster.tree());
         let data = tree.read(handle.ino, offset, size)?;
         let changed_at = tree.attributes(handle.ino).map_or(0, |it| it.mzxid);
-        let changed = whole.take().filter(|(previous, at)| {
-            (offset == previous.len() as u64 && at.elapsed() < CONTINUATION_WINDOW)
-                && tree
-                    .read(handle.ino, 0, previous.len())
-                    .is_ok_and(|current| current != *previous)
-        });
+        let continued = whole.take().filter(|it| offset == it.length as u64 && it.is_recent());
+        let changed = continued.filter(|it| it.is_outdated(&tree, handle.ino));
         drop(tree);
 
         // The extent of a change is known once the invalidator has passed it on.
@@ -51,13 +44,13 @@ impl Mount {
                 || !self.core.invalidation.has_processed(changed_at)
                 || handle.is_rewritten.load(Ordering::SeqCst)
         };
-        if changed.is_some_and(|(_, at)| may_be_replaced() && !self.may_know_of_change(handle, at))
+        if changed.is_some_and(|it| may_be_replaced() && !self.may_know_of_change(handle, it.at))
         {
             return Ok(Vec::new());
         }
 
         if offset == 0 && data.len() < size {
-            *whole = Some((data.clone(), Instant::now()));
+            *whole = Some(FullRead::new(&data, Instant::now()));
             handle.is_rewritten.store(false, Ordering::SeqCst);
         }
         Ok(data)
@@ -67,7 +60,7 @@ impl Mount {
     pub(in crate::mount) fn note_rewrite(&self, ino: Ino, length: u64) {
         for reader in self.core.handles.readers(ino) {
             let whole = reader.last_full_read.lock();
-            if whole.as_ref().is_some_and(|(data, _)| data.len() as u64 <= length) {
+            if whole.is_some_and(|it| it.length as u64 <= length) {
                 reader.is_rewritten.store(true, Ordering::SeqCst);
             }
         }
