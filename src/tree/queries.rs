@@ -296,6 +296,11 @@ impl Tree {
         self.locks.token(ino, owner)
     }
 
+    /// Returns the smallest span that contains all ranges that `owner` holds in a file.
+    pub(crate) fn lock_extent(&self, ino: Ino, owner: Owner) -> Option<Span> {
+        self.locks.extent(ino, owner)
+    }
+
     /// Returns the state of the range request `waiter`, or `None` if it was released or canceled.
     pub fn lock_outcome(&self, ino: Ino, waiter: Zxid) -> Option<LockGrant> {
         self.locks.outcome(ino, waiter)

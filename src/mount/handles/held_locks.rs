@@ -22,18 +22,18 @@ pub(super) struct HeldLock {
 }
 
 /// What is known of a held lock beyond [`HeldLock`]. It is not handed over.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) struct LockDetails {
-    /// The locker's pid and [`identity`], if it is not the opener. Such a locker, as `flock 9`,
-    /// usually exits at once, and its pid is then free.
-    locker: Option<(u32, u64)>,
+    /// The [`identity`] of each process. One such as `flock` can exit and leave the descriptor to
+    /// others, and its pid is then free.
+    identities: [Option<u64>; 2],
     /// The smallest range that contains all that was locked.
     extent: Option<Span>,
 }
 
 impl LockDetails {
-    fn is_reused(&self, process: u32) -> bool {
-        self.locker.is_some_and(|(pid, known)| pid == process && identity(pid) != Some(known))
+    pub(super) fn of(lock: &HeldLock) -> LockDetails {
+        LockDetails { identities: lock.processes.map(identity), extent: None }
     }
 }
 
@@ -64,11 +64,17 @@ impl Table {
             open.locks.iter().partition(|guard| Some(guard.session) == current);
 
         let protected = |process: &u32| kept.iter().any(|guard| guard.processes.contains(process));
-        let holders_of = |lock: &HeldLock| {
-            let details = self.locked[&(lock.session, lock.fh)];
-            lock.processes.into_iter().filter(move |process| !details.is_reused(*process))
-        };
-        lost.into_iter().flat_map(holders_of).filter(|it| !protected(it)).collect()
+        let holders = lost.into_iter().flat_map(|lock| self.without_reused_pids(lock).processes);
+        holders.filter(|it| !protected(it)).collect()
+    }
+
+    /// Returns `lock` with 0 for each pid that no longer names the same process.
+    pub(super) fn without_reused_pids(&self, lock: &HeldLock) -> HeldLock {
+        let known = self.locked[&(lock.session, lock.fh)].identities;
+        let is_same = |at: usize| identity(lock.processes[at]) == known[at];
+        let processes = [0, 1].map(|at| if is_same(at) { lock.processes[at] } else { 0 });
+
+        HeldLock { processes, ..*lock }
     }
 
     pub(super) fn has_open_file_records(&self, ino: Ino) -> bool {
@@ -175,9 +181,8 @@ impl Handles {
         let lock = HeldLock { fh, session, processes: [process, handle.opener] };
         let former = table.set_lock(handle.ino, fh, None).filter(|(it, _)| it.session == session);
         let extent = former.and_then(|(_, details)| details.extent);
-        let locker = (process != handle.opener).then_some(process);
-        let locker = locker.and_then(|pid| Some((pid, identity(pid)?)));
-        table.set_lock(handle.ino, fh, Some((lock, LockDetails { locker, extent })));
+        let details = LockDetails { extent, ..LockDetails::of(&lock) };
+        table.set_lock(handle.ino, fh, Some((lock, details)));
     }
 
     /// Records that the lock which `session` has just granted through `fh` is on this range.
@@ -194,7 +199,7 @@ impl Handles {
         let session = SessionId(handle.lock_session.load(Ordering::Acquire));
         let extent = self.table.lock().locked.get(&(session, handle.fh)).and_then(|it| it.extent);
 
-        extent.is_some_and(|it| span.start <= it.start && it.end <= span.end)
+        extent.is_some_and(|it| it.is_within(span))
     }
 
     /// Records that an operator has broken the lock held through `fh`. The lock is assigned to a

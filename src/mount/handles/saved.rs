@@ -6,7 +6,7 @@
 use super::full_read::FullRead;
 use super::grant::Grant;
 use super::handle::FirstWrite;
-use super::held_locks::HeldLock;
+use super::held_locks::{HeldLock, LockDetails};
 use super::notes::Note;
 use super::strategy_save::{SaveProgress, StrategySave};
 use super::{Closing, FreshHandle, Handle, HandleKind, Handles, OpenInode, Table, Truncation};
@@ -142,7 +142,12 @@ impl Handles {
 
 impl Table {
     /// It names every field, so that a new one does not compile until it is saved or left out.
-    fn save(&self, handle: &Handle, tree: &Tree, details: &mut HandleDetails) -> Option<SavedHandle> {
+    fn save(
+        &self,
+        handle: &Handle,
+        tree: &Tree,
+        details: &mut HandleDetails,
+    ) -> Option<SavedHandle> {
         #[rustfmt::skip]
         let Handle {
             fh, ino, flags, session, kind, created, opener, strategy, direct, last_full_read,
@@ -212,7 +217,7 @@ impl Table {
             lock_session: lock_session.load(Ordering::Acquire),
             truncation_session: truncation_session.load(Ordering::Acquire),
             truncation: *truncation,
-            lock: locks.iter().find(|lock| lock.fh == *fh).cloned(),
+            lock: locks.iter().find(|lock| lock.fh == *fh).map(|it| self.without_reused_pids(it)),
         })
     }
 
@@ -263,7 +268,8 @@ impl Table {
             first_write: details.first_write.map_or_else(OnceLock::new, OnceLock::from),
         });
 
-        self.set_lock(saved.ino, saved.fh, saved.lock.map(|lock| (lock, Default::default())));
+        let lock_details = saved.lock.as_ref().map(LockDetails::of);
+        self.set_lock(saved.ino, saved.fh, saved.lock.zip(lock_details));
 
         let open = self.open.entry(saved.ino).or_default();
         open.truncation = saved.truncation;

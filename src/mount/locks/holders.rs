@@ -110,7 +110,7 @@ impl Holders {
             .inspect(|_| drop(self.converted.remove(&key)))
     }
 
-    fn handles_of(&self, (ino, owner): Key) -> impl Iterator<Item = u64> {
+    pub fn handles_of(&self, (ino, owner): Key) -> impl Iterator<Item = u64> {
         self.by_owner.range((ino, owner, 0)..=(ino, owner, u64::MAX)).map(|(&(_, _, fh), _)| fh)
     }
 

@@ -324,15 +324,18 @@ impl Locks {
         }
 
         let this = Arc::downgrade(self);
+        let unlocked = *range;
         let on_result = move |result: Result<(), Failure>| {
-            if let Some(this) = this.upgrade().filter(|_| !is_whole && result.is_ok()) {
-                this.remove_owner_without_ranges(session, key);
+            if let Err(failure @ Failure::Refused(_)) = result {
+                return reply.error(errno::of_failure(failure));
             }
 
-            match result {
-                Err(failure @ Failure::Refused(_)) => reply.error(errno::of_failure(failure)),
-                _ => reply.ok(),
+            if let Some(this) = this.upgrade().filter(|_| !is_whole) {
+                let retried = result.is_err().then(|| unlocked.span());
+                this.remove_owner_without_ranges(session, key, retried);
+                this.clear_lost_lock(&unlocked);
             }
+            reply.ok();
         };
         self.core.pending.releases.give_back(session, key, range.unlock(), Box::new(on_result));
     }
@@ -352,10 +355,16 @@ impl Locks {
     }
 
     /// Removes an owner that has unlocked its last range, so that it has no lock to lose.
-    fn remove_owner_without_ranges(&self, session: SessionId, key @ (ino, owner): Key) {
+    /// `retried` is a span whose unlock has yet to commit.
+    fn remove_owner_without_ranges(&self, session: SessionId, key: Key, retried: Option<Span>) {
+        let (ino, owner) = key;
+        let owner = Owner { session, owner };
+
         // No grant is applied while the tree is read.
         let tree = self.core.cluster.tree();
-        let holds_nothing = tree.lock_token(ino, Owner { session, owner }).is_none();
+        let is_covered = |by| tree.lock_extent(ino, owner).is_some_and(|it| it.is_within(by));
+        let holds_nothing =
+            tree.lock_token(ino, owner).is_none() || retried.is_some_and(is_covered);
 
         if holds_nothing && tree.client_of(session).is_some() {
             self.remove_owner(key);

@@ -31,6 +31,7 @@ impl Locks {
     pub(in crate::mount) fn recover(&self, lock: &FileLock, is_job: bool) {
         if let LockKind::Range(owner) = lock.kind {
             self.holders.lock().add(lock.session, (lock.ino, owner), lock.fh);
+            self.restore_extent(lock.session, (lock.ino, owner));
         }
 
         if is_job {
@@ -76,6 +77,22 @@ impl Locks {
         for (ino, owner) in saved.held.difference(&still_held) {
             self.lock_broken(*ino, *owner);
         }
+
+        // A daemon of 0.1.9 also hands over the owners that have unlocked their last range.
+        let owners = BTreeSet::from_iter(self.holders.lock().all());
+        for (session, key) in owners {
+            self.remove_owner_without_ranges(session, key, None);
+            self.restore_extent(session, key);
+        }
+    }
+
+    /// Tells an owner's handles what it has locked, so that they know the unlock of a lost lock.
+    fn restore_extent(&self, session: SessionId, key @ (ino, owner): Key) {
+        let extent = self.core.cluster.tree().lock_extent(ino, Owner { session, owner });
+        let Some(extent) = extent else { return };
+
+        let handles = Vec::from_iter(self.holders.lock().handles_of(key));
+        handles.into_iter().for_each(|fh| self.core.handles.record_range(fh, session, extent));
     }
 
     /// Fences the recovered holders whose locks were broken since `saved`. Those of an ended

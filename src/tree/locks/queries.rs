@@ -73,6 +73,12 @@ impl LockTable {
         Some(self.ranges.get(ino)?.held_by(owner).next()?.token)
     }
 
+    /// Returns the smallest span that contains all ranges that `owner` holds in a file.
+    pub(crate) fn extent(&self, ino: Ino, owner: Owner) -> Option<Span> {
+        let spans = self.ranges.get(ino)?.held_by(owner).map(|held| held.request.span);
+        spans.reduce(|first, next| Span { end: next.end, ..first })
+    }
+
     /// Returns the session of each granted range of an inode.
     pub(crate) fn range_holders(&self, ino: Ino) -> impl Iterator<Item = SessionId> {
         let held = self.ranges.get(ino).into_iter().flat_map(|queue| queue.held());

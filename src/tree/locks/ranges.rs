@@ -20,6 +20,10 @@ impl Span {
         self.start <= other.end && other.start <= self.end
     }
 
+    pub fn is_within(self, other: Span) -> bool {
+        other.start <= self.start && self.end <= other.end
+    }
+
     /// Returns whether the spans overlap or are adjacent.
     pub fn touches(self, other: Span) -> bool {
         self.start <= other.end.saturating_add(1) && other.start <= self.end.saturating_add(1)

@@ -46,6 +46,16 @@ reuse() { echo $((locker - 1)) >/proc/sys/kernel/ns_last_pid; sh -c "[ \$\$ = $l
 soon reuse
 holder 'exec 9<&-'
 
+: so can that of an opener that has left the descriptor to its child
+flock h/d/state sh -c 'echo $PPID >opener; sleep 300 & echo $! >child'
+keepfs unlock --break o/d/state >/dev/null
+sync h/d
+locker=$(<opener)
+soon reuse
+restart
+soon reuse
+kill "$(<child)"
+
 : a range that was unlocked is not lost with its session
 restart --lost-lock ignore
 python3 -c "if True:

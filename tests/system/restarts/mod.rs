@@ -273,6 +273,19 @@ fn the_holder_of_a_lost_lock_changes_nothing() {
     run("former_holder");
 }
 
+/// L8, U4.
+#[test]
+fn a_range_that_is_unlocked_blocks_nothing() {
+    run("unlocked_ranges");
+    run_from(Release::V0_1_9, "unlocked_ranges");
+}
+
+/// F6.
+#[test]
+fn open_readers_cost_no_copy_of_their_file() {
+    run_on(&["observer"], "many_readers", &String::new);
+}
+
 /// L5, L13.
 #[test]
 fn a_holder_is_stopped_before_its_lock_passes_on() {

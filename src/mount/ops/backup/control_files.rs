@@ -77,6 +77,7 @@ impl BackupControls {
         }
         // Discard the `O_TRUNC`: the written data is a request, not the file's new content.
         self.core.handles.take_truncation(handle.ino, self.core.cluster.session());
+        self.core.handles.end_truncation(handle.ino);
         if data.len() > CONTROL_WRITE_BYTES_MAX {
             return reply.error(Errno::EFBIG);
         }

@@ -44,8 +44,7 @@ impl Mount {
                 || !self.core.invalidation.has_processed(changed_at)
                 || handle.is_rewritten.load(Ordering::SeqCst)
         };
-        if changed.is_some_and(|it| may_be_replaced() && !self.may_know_of_change(handle, it.at))
-        {
+        if changed.is_some_and(|it| may_be_replaced() && !self.may_know_of_change(handle, it.at)) {
             return Ok(Vec::new());
         }
 
