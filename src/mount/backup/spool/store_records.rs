@@ -2,6 +2,7 @@
 //!
 //! The file `store-NODE` in the spool has a run's [`Record`] as JSON, until its end is recorded.
 
+use super::emptying::{self, Start};
 use super::store_run::StoreRun;
 use super::{SpooledBackups, files};
 use crate::backup_api::delivered_files::CommandHash;
@@ -56,6 +57,13 @@ impl SpooledBackups {
         let sighting = process.map(|it| Sighting { pid: it.pid, at: it.at });
 
         let mut run = StoreRun::new(record.command, None);
+
+        // What its command still writes must not count as the work of another.
+        let tree = self.core.cluster.frozen();
+        if emptying::holds_only_files_of(&tree, Ino(record.directory), record.command) {
+            run.start = Start::Empty;
+        }
+
         run.set_process(sighting.map(|it| it.pid));
         run.end(Some(DAEMON_STOPPED.into()));
         self.runs.lock().insert(node, run);

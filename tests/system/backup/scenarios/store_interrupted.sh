@@ -73,3 +73,16 @@ for name in killed restarted crashed idle; do
     soon has_health ok $name
 done
 grep -q 'keepfs was restarted while the command ran' store.log
+
+# The next run replaces what the same command line has written before and after a restart.
+directories nightly
+flag=
+line="mkdir base; echo 1 >base/a; touch $work/began; $until_go; echo 2 >\$KEEPFS_BACKUP_DIR/b"
+begin nightly "set -e; $line"
+soon test -e began
+restart
+touch go
+never wait $job
+soon prints 'suspect suspect' states nightly
+store nightly "set -e; $line" 2>/dev/null
+equal "$(restored nightly)" 'b:2 base/a:1'
