@@ -1,6 +1,7 @@
 //! Reads what the snapshots of a node say about its `backup` directory.
 
 use super::{Catalog, newest_first, read_manifest};
+use crate::backup::model::delivery::Delivery;
 use crate::backup::model::manifest::Manifest;
 use crate::backup::model::whole_directory::OpenFailure;
 use crate::error::Error;
@@ -34,9 +35,12 @@ pub(crate) fn ahead_of_tree(catalog: &dyn Catalog, node: &str) -> Result<Option<
 pub(crate) fn in_use(catalog: &dyn Catalog, node: &str) -> Result<Vec<String>, Error> {
     let Some(latest) = catalog.latest(node)? else { return Ok(Vec::new()) };
 
-    let mut later = newest_first(catalog, node)?.take_while(|(name, _)| *name != latest);
-    let newest = later.find(|(_, it)| it.whole_directory.is_some()).map(|(name, _)| name);
-    drop(later);
+    if !catalog.has_directory(node) {
+        return Ok(vec![latest]);
+    }
+
+    let mut all = newest_first(catalog, node)?;
+    let newest = all.find(|(_, it)| it.whole_directory.is_some()).map(|(name, _)| name);
     Ok(newest.into_iter().chain([latest]).collect())
 }
 
@@ -51,16 +55,54 @@ pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFai
     all.filter(|it| !is_forgotten(it)).cloned().collect()
 }
 
-/// Returns the parts that [await a review](Manifest::awaits_review), oldest first. They precede the
-/// snapshots of the whole directory.
+/// Returns the parts that [await a review](Manifest::awaits_review), oldest first.
 pub(crate) fn unreviewed_parts(
     catalog: &dyn Catalog,
     node: &str,
 ) -> Result<impl Iterator<Item = Manifest>, Error> {
+    Ok(parts(catalog, node)?.filter(Manifest::awaits_review))
+}
+
+/// Returns the parts of the night of a snapshot of the whole directory, oldest first. Only the
+/// first snapshots after an upgrade have any.
+pub(crate) fn parts_before(
+    catalog: &dyn Catalog,
+    whole: &Manifest,
+) -> Result<Vec<Delivery>, Error> {
+    let Some(time) = whole.finished_at().filter(|_| whole.whole_directory.is_some()) else {
+        return Ok(Vec::new());
+    };
+
+    let deliveries = parts(catalog, &whole.host)?.filter_map(Delivery::of);
+    Ok(deliveries.filter(|it| it.is_near(time) && !it.manifest.is_forgotten()).collect())
+}
+
+/// Returns a part of the night of `newest` that is the last run of its command line, and has failed.
+pub(crate) fn failed_part(
+    catalog: &dyn Catalog,
+    newest: &Manifest,
+) -> Result<Option<Manifest>, Error> {
+    let Some(time) = newest.finished_at() else { return Ok(None) };
+
+    let is_open = |part: &Delivery| part.is_near(time) && !part.manifest.is_whole();
+    let failed = parts(catalog, &newest.host)?.filter_map(Delivery::of).filter(is_open);
+    for Delivery { manifest, .. } in failed.filter(|it| !it.manifest.is_forgotten()) {
+        let Some(command) = manifest.store_command() else { continue };
+        let last_run =
+            self::newest(catalog, &newest.host, |it| it.store_command() == Some(command))?;
+
+        if last_run.is_some_and(|it| it.snapshot == manifest.snapshot) {
+            return Ok(Some(manifest));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the parts, oldest first. They precede the snapshots of the whole directory.
+fn parts(catalog: &dyn Catalog, node: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
     let names = catalog.shared_snapshots(node)?;
     let oldest_first =
         (0..names.len()).filter_map(move |at| read_manifest(catalog, node, &names[at]));
 
-    let earlier = oldest_first.take_while(|it| it.whole_directory.is_none());
-    Ok(earlier.filter(Manifest::awaits_review))
+    Ok(oldest_first.take_while(|it| it.whole_directory.is_none()).filter(Manifest::is_part))
 }

@@ -122,6 +122,11 @@ pub trait Catalog: Access + Send + Sync {
         false
     }
 
+    /// Returns whether the node's `backup` is a directory.
+    fn has_directory(&self, _host: &str) -> bool {
+        false
+    }
+
     /// Returns a number that changes with a node's settings, credentials and list of snapshots.
     /// With `None`, each round of repairs visits the node.
     fn node_version(&self, _host: &str) -> Option<u64> {
@@ -446,6 +451,12 @@ impl Catalog for TreeCatalog {
 
     fn forget_pruned(&self, host: &str, before: Timestamp) -> Result<(), Error> {
         self.forget_prunes(host, before)
+    }
+
+    fn has_directory(&self, host: &str) -> bool {
+        let tree = self.cluster.tree();
+        let backup = |node| tree.attributes(tree.lookup(node, STREAM.as_bytes()).ok()?);
+        node_directory(&tree, host).ok().and_then(backup).is_some_and(|it| it.is_directory())
     }
 
     fn is_held(&self, host: &str) -> bool {

@@ -2,12 +2,21 @@
 
 use super::manifest::Manifest;
 use crate::backup::file_id::FileId;
+use crate::backup_api::delivered_files::CommandHash;
 
 impl Manifest {
     /// Returns whether a release up to 0.1.9 has made it of a `backup` directory. It is then only a
     /// part of a night.
     pub(crate) fn is_part(&self) -> bool {
         self.directory && self.whole_directory.is_none()
+    }
+
+    /// Returns the command line that has made it under `keepfs backup store`.
+    pub(crate) fn store_command(&self) -> Option<CommandHash> {
+        match &self.whole_directory {
+            Some(facts) => facts.command,
+            None => self.delivery.as_ref()?.files.command,
+        }
     }
 
     /// See [`super::whole_directory::WholeDirectory::extends`].
@@ -29,7 +38,6 @@ impl Manifest {
     /// Returns whether it is a part from outside `keepfs backup store`, whose script may count on
     /// an empty directory, and no operator has confirmed that it does not.
     pub(crate) fn awaits_review(&self) -> bool {
-        let command = self.delivery.as_ref().and_then(|it| it.files.command);
-        self.is_part() && command.is_none() && !self.reviewed && !self.is_forgotten()
+        self.is_part() && self.store_command().is_none() && !self.reviewed && !self.is_forgotten()
     }
 }

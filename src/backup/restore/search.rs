@@ -3,7 +3,7 @@
 use super::selector::Selector;
 use super::target::Target;
 use super::{TargetOpener, delivered_names, remarks};
-use crate::backup::catalog::{deliveries, newest_first};
+use crate::backup::catalog::{deliveries, directories, newest_first};
 use crate::backup::engine::SnapshotReader;
 use crate::backup::file_id::FileId;
 use crate::backup::model::delivery::Delivery;
@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CONTINUED: &str = "its part of a file that was appended to later";
 const REPLACED: &str = "a later snapshot replaces it, so its other files are left out";
+const BEFORE_UPGRADE: &str = "it is from before the upgrade, and has files that `backup` lacked";
 
 /// Something that a restore does not use, although the user may expect it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,7 +49,7 @@ impl Skipped {
     /// Returns whether it is a good part of the restored night, with files that the restore lacks.
     /// The reason decides, because a daemon of 0.1.9 sends nothing else.
     pub(super) fn has_omitted_files(&self) -> bool {
-        [CONTINUED, REPLACED].contains(&self.why.as_str())
+        [CONTINUED, REPLACED, BEFORE_UPGRADE].contains(&self.why.as_str())
     }
 }
 
@@ -195,6 +196,9 @@ fn search_among(
 
     let is_merged = partial == Partial::Used && !target.names_a_snapshot();
     let earlier = if is_merged { searcher.earlier_deliveries()? } else { Vec::new() };
+    if is_merged {
+        searcher.report_parts_before_upgrade()?;
+    }
     searcher.finish(earlier)
 }
 
@@ -318,6 +322,37 @@ impl Searcher<'_> {
             }
         }
         Ok(sources)
+    }
+
+    /// Reports the parts whose files a whole directory of the same night lacks. An earlier run of
+    /// its own command line is replaced by it.
+    fn report_parts_before_upgrade(&mut self) -> Result<(), Error> {
+        let is_whole_directory =
+            |it: &&Source| it.manifest.whole_directory.is_some() && it.found.entry.is_directory();
+        let found = self.sources.iter().find(is_whole_directory);
+        let Some(whole) = found.and_then(|it| Delivery::of(it.manifest.clone())) else {
+            return Ok(());
+        };
+
+        let mut replaced = BTreeSet::from_iter(whole.manifest.store_command());
+        let mut restored = None;
+        for part in directories::parts_before(&*self.opener.catalog, &whole.manifest)?.iter().rev()
+        {
+            let manifest = &part.manifest;
+            if !manifest.is_whole()
+                || manifest.store_command().is_some_and(|it| !replaced.insert(it))
+            {
+                continue;
+            }
+
+            let restored =
+                restored.get_or_insert_with(|| self.read_listing(&whole).unwrap_or_default());
+            if self.has_other_files(part, restored) {
+                let skipped = Skipped::new(&manifest.name(), BEFORE_UPGRADE.into());
+                self.pass_over(manifest.series(), skipped, true);
+            }
+        }
+        Ok(())
     }
 
     /// Returns a part of a night if it has the target, and reports one that is unreadable.

@@ -118,6 +118,15 @@ fn the_nights_of_0_1_9_stay_whole_after_an_upgrade() {
     }
 }
 
+/// B61, U4
+#[test]
+fn an_upgrade_between_two_jobs_loses_no_dump() {
+    let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
+    if Release::V0_1_9.is_built() && can_move_the_clock() {
+        run_on(&["observer"], "../backup/scenarios/directory_upgrade_jobs", &release);
+    }
+}
+
 /// B63
 #[test]
 fn store_empties_the_directory_only_of_its_own_last_run() {

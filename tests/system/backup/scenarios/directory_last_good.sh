@@ -1,6 +1,6 @@
 # No prune takes good files that share a snapshot, a name or a run with failed work.
 . "$here/../backup/scenarios/nights.sh"
-directories 'daily 2' forgotten renamed moved emptied
+directories 'daily 2' forgotten beside renamed moved emptied
 # Each takes the command of its first dump.
 rename() { cron renamed "$1 >db.tmp; pause; mv db.tmp db"; }
 move() { cron moved "mkdir new; $1 >new/db; pause; rm -rf cur; mv new cur"; }
@@ -9,15 +9,23 @@ replace() {
         bash -ec 'cd $KEEPFS_BACKUP_DIR; $first_dump >crm; dump 40 >shop' 2>/dev/null
 }
 
+# The dump of a task is newer than the directory's snapshots.
+echo "full name=roles command='echo roles' keep='daily 2'" >>$nodes/beside/strategy
+
 set_clock 1 2
+cron beside 'dump 40 >old'
 cron forgotten 'dump 40 >old'
 rename 'dump 40'
 move 'dump 40'
 replace 'dump 40'
 
 set_clock 2 2
-cron forgotten 'dump 400 >sound; broken >cut'
-backup forget forgotten@$(newest forgotten) >/dev/null
+for name in forgotten beside; do
+    cron $name 'dump 400 >sound; broken >cut'
+    backup forget $name@$(newest $name) >/dev/null
+done
+backup run beside >/dev/null
+forgotten=$(ls $nodes/beside/snapshots | grep ^2 | sed -n 2p)
 
 for n in 2 3 4; do
     set_clock $n 3
@@ -32,12 +40,13 @@ for n in 2 3 4; do
     cron renamed 'dump 4 >other' moved 'dump 4 >other'
     soon not prints $before newest emptied
 done
-prune 4 forgotten renamed moved emptied
+prune 4 forgotten beside renamed moved emptied
 catch_up
 never prints 'health = failed' backup status forgotten --verbose
 RELEASE=shifted relaunch
 
 cmp {disk/forgotten,$nodes/forgotten/backup}/sound
+cmp disk/beside/sound $nodes/beside/snapshots/$forgotten/files/sound
 equal "$(restored renamed)" 'db=1 other=4'
 equal "$(restored moved)" 'cur/db=1 other=4'
 equal "$(restored emptied)" 'crm=1 shop=1'
