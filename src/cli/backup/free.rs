@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 /// Free a node's pruned data now, without waiting for the grace period.
 ///
 /// It prunes the node, lists the snapshots that are marked for deletion, and asks. It then deletes
-/// them on every replica, and they cannot be recovered. A deleted node goes entirely. Nothing is
-/// freed while the node is being backed up or read. Exits with 1 if some data still waits, as on a
-/// replica that is down. This command does not support --cluster.
+/// them on every replica, and the bucket follows. They cannot be recovered. A deleted node goes
+/// entirely. Nothing is freed while the node is being backed up or read. Exits with 1 if some data
+/// still waits, as on a replica that is down. This command does not support --cluster.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
