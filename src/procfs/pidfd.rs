@@ -1,6 +1,7 @@
 //! Polling of pidfds, which become readable when their process exits.
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -19,9 +20,16 @@ pub(crate) fn has_exited(pidfd: &OwnedFd) -> bool {
 
 /// Returns a number that tells a process from others that had its pid, or `None` if there is none.
 /// Before Linux 6.9, all processes have the same.
-pub(crate) fn identity(process: u32) -> Option<u64> {
-    let pid = Pid::from_raw(process.try_into().ok()?)?;
-    let pidfd = pidfd_open(pid, PidfdFlags::empty()).ok()?;
+///
+/// # Errors
+/// Fails if that cannot be found out, as without a free descriptor.
+pub(crate) fn identity(process: u32) -> Result<Option<u64>, Errno> {
+    let Some(pid) = process.try_into().ok().and_then(Pid::from_raw) else { return Ok(None) };
 
-    Some(rustix::fs::fstat(pidfd).ok()?.st_ino)
+    match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(pidfd) => Ok(Some(rustix::fs::fstat(pidfd)?.st_ino)),
+        // The last two are for a thread that is not its process's first, by the kernel's version.
+        Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => Ok(None),
+        Err(errno) => Err(errno),
+    }
 }

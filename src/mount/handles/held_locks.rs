@@ -9,6 +9,7 @@ use crate::tree::locks::Span;
 use crate::tree::{Ino, SessionId};
 use bincode::{Decode, Encode};
 use parking_lot::{MappedMutexGuard, MutexGuard};
+use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
@@ -26,7 +27,7 @@ pub(super) struct HeldLock {
 pub(super) struct LockDetails {
     /// The [`identity`] of each process. One such as `flock` can exit and leave the descriptor to
     /// others, and its pid is then free.
-    identities: [Option<u64>; 2],
+    identities: [Result<Option<u64>, Errno>; 2],
     /// The smallest range that contains all that was locked.
     extent: Option<Span>,
 }
@@ -68,11 +69,11 @@ impl Table {
         holders.filter(|it| !protected(it)).collect()
     }
 
-    /// Returns `lock` with 0 for each pid that no longer names the same process.
+    /// Returns `lock` with 0 for each pid that is known to name another process now, or none.
     pub(super) fn without_reused_pids(&self, lock: &HeldLock) -> HeldLock {
         let known = self.locked[&(lock.session, lock.fh)].identities;
-        let is_same = |at: usize| identity(lock.processes[at]) == known[at];
-        let processes = [0, 1].map(|at| if is_same(at) { lock.processes[at] } else { 0 });
+        let is_reused = |at: usize| matches!((known[at], identity(lock.processes[at])), (Ok(then), Ok(now)) if then != now);
+        let processes = [0, 1].map(|at| if is_reused(at) { 0 } else { lock.processes[at] });
 
         HeldLock { processes, ..*lock }
     }
