@@ -5,7 +5,7 @@ use super::txn::Txn;
 use super::znodes::{Lifetime, ZnodeCounters};
 use super::{
     ATOMIC_XATTR, Attributes, BIND_XATTR, Ino, Kind, LEASE_XATTR, Name, ROLE_XATTR, Role,
-    SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, WRITERS_LEVEL, watchers,
+    SLOTS_XATTR, SQUASH_XATTR, SessionId, Tree, WRITERS_LEVEL,
 };
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -58,8 +58,8 @@ impl Tree {
     }
 
     /// Returns whether keepfs maintains the inode: the backup catalog, the reports and hidden state
-    /// beside it, ZooKeeper's list of servers, and the watchers' directory. All in a `backup`
-    /// directory counts too, because it must agree with the node's newest snapshot.
+    /// beside it, and ZooKeeper's list of servers. All in a `backup` directory counts too, because
+    /// it must agree with the node's newest snapshot.
     pub(crate) fn is_generated(&self, ino: Ino) -> bool {
         self.is_generated_entry(ino) || self.above(ino).any(|it| self.is_backup_directory(it))
     }
@@ -68,7 +68,6 @@ impl Tree {
     fn is_generated_entry(&self, ino: Ino) -> bool {
         let Some((parent, name)) = self.place(ino) else { return false };
         let is_report = match parent {
-            Ino::ROOT => name == watchers::DIRECTORY.as_bytes() && self.has_nothing_lasting(ino),
             Ino::BACKUP => name.starts_with(b".") || CLUSTER_REPORTS.contains(&name),
             Ino::BACKUP_STRATEGY => name.starts_with(b"."),
             _ if self.parent(parent) == Some(Ino::BACKUP_NODE) => {
@@ -78,13 +77,6 @@ impl Tree {
             _ => self.is_backup_directory(parent),
         };
         is_report || self.is_kept(ino) || self.is_server_list(ino)
-    }
-
-    /// Returns whether the inode is a directory that is ephemeral or empty.
-    fn has_nothing_lasting(&self, ino: Ino) -> bool {
-        self.attributes(ino).is_some_and(|it| {
-            it.is_directory() && (it.role == Role::Ephemeral || self.names(ino).next().is_none())
-        })
     }
 
     fn is_backup_directory(&self, directory: Ino) -> bool {

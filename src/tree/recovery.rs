@@ -128,18 +128,26 @@ impl Tree {
         Txn::new(self, SessionId::NONE)
     }
 
-    /// Returns whether the tree has anything besides what a new cluster has and the catalog.
+    /// Returns whether the tree has anything besides what a new cluster has, the catalog, and the
+    /// records of watchers.
     pub(crate) fn has_user_entries(&self) -> bool {
+        let records = super::watchers::directory(self);
         let mut directories = vec![Ino::ROOT];
         while let Some(directory) = directories.pop() {
             for (name, entry) in self.saved_entries(directory) {
                 let is_tree_node =
                     directory == Ino::BACKUP_NODE && name.starts_with(TREE_NODE.as_bytes());
-                if is_tree_node || self.is_znode_root(directory) && name == b"zookeeper" {
+                let is_record = Some(directory) == records && self.ends_with_session(entry.ino);
+                if is_tree_node
+                    || is_record
+                    || self.is_znode_root(directory) && name == b"zookeeper"
+                {
                     continue;
                 }
 
-                let is_built_in = entry.ino < Ino::FIRST_FREE || self.is_znode_root(entry.ino);
+                let is_built_in = entry.ino < Ino::FIRST_FREE
+                    || self.is_znode_root(entry.ino)
+                    || Some(entry.ino) == records && entry.is_directory();
                 if !is_built_in && directory != Ino::BACKUP_NODE {
                     return true;
                 }

@@ -4,7 +4,7 @@ use super::access::Viewer;
 use super::{Rewinder, store};
 use crate::cluster::Cluster;
 use crate::tree::history::{Effect, Operation, Past, Record, depth_below};
-use crate::tree::{Ino, Tree};
+use crate::tree::{Ino, Tree, watchers};
 use std::io;
 use std::time::Duration;
 
@@ -121,8 +121,12 @@ impl Scope<'_> {
         // Names below the path are revealed only to those who may list them.
         let listed = std::iter::once(effect.parent).chain(tree.above(effect.parent));
         let is_visible = may_read(ino) && listed.take(depth_below(&path, self.path)?).all(may_read);
-        let is_transient = (std::iter::once(ino).chain(tree.above(ino)))
-            .any(|ino| tree.ends_with_session(ino) || tree.is_generated(ino));
+        // The first watcher makes that directory, and not a user.
+        let has_records =
+            watchers::directory(self.now) == Some(ino) && self.now.terms(ino).is_some();
+        let is_transient = has_records
+            || (std::iter::once(ino).chain(tree.above(ino)))
+                .any(|ino| tree.ends_with_session(ino) || tree.is_generated(ino));
         let text = self.wants_diff.then(|| file_text(tree, ino)).flatten();
         let is_directory = tree.parent(ino).is_some();
         Some(Side { ino, path, is_directory, is_visible, is_transient, text })
