@@ -23,6 +23,8 @@ struct Record {
     directory: u64,
     command: CommandHash,
     process: Option<RecordedProcess>,
+    #[serde(default)]
+    has_emptied: bool,
 }
 
 /// A [`Sighting`] with its scope.
@@ -60,7 +62,9 @@ impl SpooledBackups {
 
         // What its command still writes must not count as the work of another.
         let tree = self.core.cluster.frozen();
-        if emptying::holds_only_files_of(&tree, Ino(record.directory), record.command) {
+        if record.has_emptied
+            && emptying::holds_only_files_of(&tree, Ino(record.directory), record.command)
+        {
             run.start = Start::Empty;
         }
 
@@ -85,6 +89,7 @@ impl SpooledBackups {
         node: Ino,
         directory: Ino,
         command: CommandHash,
+        start: Start,
         pid: Option<u32>,
     ) {
         let Some((spool, path)) = self.spool.as_ref().zip(self.record_path(node)) else { return };
@@ -92,7 +97,8 @@ impl SpooledBackups {
             |Sighting { pid, at }| RecordedProcess { scope: procfs::pid_scope(), pid, at };
         let process = pid.map(Sighting::now).map(in_scope);
 
-        let record = Record { directory: directory.0, command, process };
+        let has_emptied = start == Start::Empty;
+        let record = Record { directory: directory.0, command, process, has_emptied };
         let json = serde_json::to_vec(&record).expect("a record is plain data");
         let _ = files::make_directory(spool).and_then(|()| fs::write(path, json));
     }

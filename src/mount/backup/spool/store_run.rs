@@ -130,6 +130,17 @@ impl StoreRun {
         self.phase == Phase::Running
     }
 
+    /// Returns whether a writer with this `lineage` is known to be no part of the run.
+    pub fn is_foreign(&self, lineage: &[u32]) -> bool {
+        if self.is_running() {
+            return self.caller.is_some_and(|store| !lineage.contains(&store));
+        }
+
+        // The jobs that a failed command has left have other parents by now.
+        let is_of_command = self.process.as_ref().is_some_and(|it| lineage.contains(&it.pid));
+        !is_of_command && self.leftovers.is_empty()
+    }
+
     /// Returns whether nothing that is written from now on belongs to it. A command can outlive
     /// `store`, and a job its command. Their later files must not pass for a whole backup.
     pub fn is_over(&mut self) -> bool {

@@ -74,15 +74,23 @@ for name in killed restarted crashed idle; do
 done
 grep -q 'keepfs was restarted while the command ran' store.log
 
-# The next run replaces what the same command line has written before and after a restart.
-directories nightly
+# The next run replaces what the same command line has written before and after a restart, but no
+# file of another job.
+directories alone shared
 flag=
-line="mkdir base; echo 1 >base/a; touch $work/began; $until_go; echo 2 >\$KEEPFS_BACKUP_DIR/b"
-begin nightly "set -e; $line"
-soon test -e began
-restart
-touch go
-never wait $job
-soon prints 'suspect suspect' states nightly
-store nightly "set -e; $line" 2>/dev/null
-equal "$(restored nightly)" 'b:2 base/a:1'
+line="set -e; mkdir base; echo 1 >base/a; touch $work/began; $until_go; echo 2 >\$KEEPFS_BACKUP_DIR/b"
+for name in alone shared; do
+    rm -f began go
+    begin $name "$line"
+    soon test -e began
+    restart
+    [ $name = alone ] || echo weekly >h/backup/node/$name/backup/other
+    touch go
+    never wait $job
+    stored $name
+done
+
+store alone "$line" 2>/dev/null
+equal "$(restored alone)" 'b:2 base/a:1'
+fails_with 'File exists' store shared "$line"
+holds h/backup/node/shared/backup/other weekly
