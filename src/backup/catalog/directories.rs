@@ -77,27 +77,6 @@ pub(crate) fn parts_before(
     Ok(deliveries.filter(|it| it.is_near(time) && !it.manifest.is_forgotten()).collect())
 }
 
-/// Returns a part of the night of `newest` that is the last run of its command line, and has failed.
-pub(crate) fn failed_part(
-    catalog: &dyn Catalog,
-    newest: &Manifest,
-) -> Result<Option<Manifest>, Error> {
-    let Some(time) = newest.finished_at() else { return Ok(None) };
-
-    let is_open = |part: &Delivery| part.is_near(time) && !part.manifest.is_whole();
-    let failed = parts(catalog, &newest.host)?.filter_map(Delivery::of).filter(is_open);
-    for Delivery { manifest, .. } in failed.filter(|it| !it.manifest.is_forgotten()) {
-        let Some(command) = manifest.store_command() else { continue };
-        let last_run =
-            self::newest(catalog, &newest.host, |it| it.store_command() == Some(command))?;
-
-        if last_run.is_some_and(|it| it.snapshot == manifest.snapshot) {
-            return Ok(Some(manifest));
-        }
-    }
-    Ok(None)
-}
-
 /// Returns the parts, oldest first. They precede the snapshots of the whole directory.
 fn parts(catalog: &dyn Catalog, node: &str) -> Result<impl Iterator<Item = Manifest>, Error> {
     let names = catalog.shared_snapshots(node)?;

@@ -6,7 +6,7 @@
 //! A hold by a time also keeps the other parts of a [night]. Each
 //! part records for which snapshots it is held, and is released with the last of them.
 
-use crate::backup::catalog::{Catalog, TreeCatalog, deliveries, newest_first};
+use crate::backup::catalog::{Catalog, TreeCatalog, deliveries, directories, newest_first};
 use crate::backup::model::manifest::{Manifest, Note, timestamp};
 use crate::backup::model::night;
 use crate::backup::restore::Target;
@@ -64,6 +64,12 @@ fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) ->
     {
         let neighbors = night::select(newest, earlier, &mut |_| None);
         names.extend(night::needed(newest, &neighbors).iter().map(|it| it.manifest.name()));
+    }
+
+    if !target.names_a_snapshot() {
+        let manifest = Manifest::from_json(&catalog.manifest(&target.node, snapshot)?)?;
+        let parts = directories::parts_before(catalog, &manifest)?;
+        names.extend(parts.iter().filter(|it| it.manifest.is_whole()).map(|it| it.manifest.name()));
     }
 
     for name in names {

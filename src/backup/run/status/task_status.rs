@@ -192,12 +192,6 @@ impl TaskStatuses<'_> {
             record.failed = Some(format!("since {}, {}", failure.snapshot, failure.describe()));
             record.ended = Timestamp::from_second(failure.at).ok().map(timestamp);
         }
-        if record.failed.is_none()
-            && let Some(part) = directories::failed_part(catalog, &newest)?
-        {
-            record.failed = part.complaint().map(|why| format!("{} is {why}", part.name()));
-            record.ended = Some(part.finished);
-        }
 
         let ahead_of_tree = directories::ahead_of_tree(catalog, node)?;
         if ahead_of_tree.is_some_and(|it| !it.has_emptied()) {

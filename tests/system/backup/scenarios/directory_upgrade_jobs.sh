@@ -1,34 +1,32 @@
 # Several jobs share a directory, and release 0.1.9 is upgraded between two of them.
 export PROGRAM=$release
 . "$here/../backup/scenarios/nights.sh"
-directories 'last 1' split failing plain steps
+directories 'last 1' split held failing plain
 # Has the job $2 of node $1 write the output of command $3, or else a dump.
 job() {
     command=${3-dump 40} "${PROGRAM:-keepfs}" backup store $1 ${flag-} --at o -- \
         bash -c "\$command >\$KEEPFS_BACKUP_DIR/$2" 2>said
 }
 script() { setsid -w bash -ec "cd $nodes/$1/backup; $2"; }
-steps() { script steps 'dump 20 >small; echo >../commit; dump 900 >large; echo >../commit'; }
 has_good() { grep -qsx 1 $nodes/$1/snapshots/2*/files/$2 || fail "no snapshot of $1 has the good $2"; }
 
 set_clock 1 2
 job split crm
+job held crm
 job failing shop
 never job failing shop broken
 job failing crm
 script plain 'dump 40 >db; echo >../commit'
-steps
 
 unset PROGRAM
 RELEASE=shifted relaunch
 flag=--add
-for name in plain steps; do backup accept $name >/dev/null; done
-
-: a failure stays open
-has_failed failing
+backup accept plain >/dev/null
 
 : a restore names the dump of the same night that it lacks, and a prune keeps that
 set_clock 1 3
+job held shop
+backup hold held@$(day 1)Z >/dev/null
 job split shop
 fails_with 'from before the upgrade' backup restore split some
 equal "$(ls some)" shop
@@ -37,6 +35,7 @@ has_good split crm
 
 for n in 2 3 4; do
     set_clock $n 2
+    job held crm
     job split crm
     job split shop
     never job failing shop broken
@@ -44,14 +43,15 @@ for n in 2 3 4; do
     cron plain 'broken >db'
     set_clock $n 17
     cron plain 'dump 40 >other'
-
-    : the size of a part says nothing of the directory
-    steps
-    prune $n split failing plain
+    prune $n split held failing plain
 done
 
 equal "$(restored split)" 'crm=4 shop=4'
 never grep -qsx 1 $nodes/split/snapshots/2*/files/crm
+
+: a hold of that day has both dumps
+has_good held crm
+has_good held shop
 
 : the last good dump of a job that fails stays
 has_good failing shop
