@@ -55,12 +55,22 @@ pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFai
     all.filter(|it| !is_forgotten(it)).cloned().collect()
 }
 
-/// Returns the parts that [await a review](Manifest::awaits_review), oldest first.
+/// Returns the parts that an operator has yet to accept, oldest first.
+///
+/// Only those of a single command line under `store` need none. Another script may count on an
+/// empty directory, and no part has the size of all jobs, against which the first whole snapshot
+/// could be checked.
 pub(crate) fn unreviewed_parts(
     catalog: &dyn Catalog,
     node: &str,
 ) -> Result<impl Iterator<Item = Manifest>, Error> {
-    Ok(parts(catalog, node)?.filter(Manifest::awaits_review))
+    let mut last_line = None;
+    let mut is_one_line = move |part: &Manifest| {
+        part.store_command().is_some_and(|line| last_line.replace(line).is_none_or(|it| it == line))
+    };
+
+    Ok(parts(catalog, node)?
+        .filter(move |it| !is_one_line(it) && !it.reviewed && !it.is_forgotten()))
 }
 
 /// Returns the parts of the night of a snapshot of the whole directory, oldest first. Only the

@@ -34,10 +34,4 @@ impl Manifest {
         let earlier = self.whole_directory.as_ref().and_then(|it| it.last_written.as_ref());
         earlier.unwrap_or(&self.finished)
     }
-
-    /// Returns whether it is a part from outside `keepfs backup store`, whose script may count on
-    /// an empty directory, and no operator has confirmed that it does not.
-    pub(crate) fn awaits_review(&self) -> bool {
-        self.is_part() && self.store_command().is_none() && !self.reviewed && !self.is_forgotten()
-    }
 }

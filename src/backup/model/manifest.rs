@@ -117,7 +117,7 @@ pub struct Manifest {
     /// Set if the snapshot has all of a `backup` directory, and no stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) whole_directory: Option<WholeDirectory>,
-    /// See [`Manifest::awaits_review`].
+    /// Whether an operator has accepted this part after the upgrade.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reviewed: bool,
     /// See [`Manifest::held_for`]. It is empty if that is only the snapshot itself.

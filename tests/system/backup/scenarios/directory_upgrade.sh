@@ -51,7 +51,7 @@ equal "$(wc -l <$nodes/accepted/hold)" 2
 backup hold accepted@$(day 1)Z --release >/dev/null
 equal "$(wc -l <$nodes/accepted/hold)" 0
 
-: only parts from outside store need the operator
+: the parts of one command line under store need no operator
 has_health warning accepted waiting
 prints 'keepfs backup accept' backup status waiting --verbose
 backup accept accepted >/dev/null

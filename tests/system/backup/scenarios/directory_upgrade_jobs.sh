@@ -21,7 +21,14 @@ script plain 'dump 40 >db; echo >../commit'
 unset PROGRAM
 RELEASE=shifted relaunch
 flag=--add
-backup accept plain >/dev/null
+
+: several command lines need the operator, and a single one does not
+is_ok split
+for name in failing plain; do
+    prints 'check a restore' backup status $name --verbose
+    backup accept $name >/dev/null
+    never prints 'check a restore' backup status $name --verbose
+done
 
 : a restore names the dump of the same night that it lacks, and a prune keeps that
 set_clock 1 3
