@@ -5,11 +5,12 @@
 
 use super::{Handles, Table};
 use crate::tree::{Ino, SessionId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 type Open = Box<dyn FnOnce() + Send>;
 
-/// The part of an open inode that readers ask for. It is not handed over.
+/// The part of an open inode that readers ask for. It is not handed over, but
+/// [derived](Table::restore_shown).
 #[derive(Default)]
 pub(super) struct Emptying {
     /// The version whose truncation a change has taken along.
@@ -74,6 +75,25 @@ impl Handles {
 }
 
 impl Table {
+    /// Finds the versions that read as empty before a handover: only then was a reader opened after
+    /// a truncator. Handles are numbered in the order of their opening.
+    pub(super) fn restore_shown(&mut self) {
+        let mut handles = Vec::from_iter(self.handles.values());
+        handles.sort_by_key(|handle| handle.fh);
+
+        let mut truncated = BTreeSet::new();
+        for handle in handles {
+            let may_read = handle.flags & libc::O_ACCMODE != libc::O_WRONLY;
+            if may_read
+                && truncated.contains(&handle.ino)
+                && let Some(open) = self.open.get_mut(&handle.ino)
+            {
+                open.emptying.shown = open.truncation.map(|it| it.version);
+            }
+            truncated.extend(handle.truncates().then_some(handle.ino));
+        }
+    }
+
     /// Returns the stage, and the session in which alone a deferred truncation can be applied.
     fn stage(&self, ino: Ino, version: u64) -> Option<(Stage, Option<SessionId>)> {
         let open = self.open.get(&ino)?;

@@ -132,6 +132,7 @@ impl Handles {
 
             table.restore(commands.remove(&handle.fh), spill_right, handle, details);
         }
+        table.restore_shown();
     }
 
     pub(in crate::mount) fn save_spill_rights(&self) -> SpillRights {

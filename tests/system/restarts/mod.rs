@@ -280,6 +280,12 @@ fn a_range_that_is_unlocked_blocks_nothing() {
     run_from(Release::V0_1_9, "unlocked_ranges");
 }
 
+/// K1.
+#[test]
+fn a_file_that_reads_as_empty_does_so_after_a_restart() {
+    run("emptied");
+}
+
 /// F6.
 #[test]
 fn open_readers_cost_no_copy_of_their_file() {
