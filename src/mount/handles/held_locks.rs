@@ -72,7 +72,10 @@ impl Table {
     /// Returns `lock` with 0 for each pid that is known to name another process now, or none.
     pub(super) fn without_reused_pids(&self, lock: &HeldLock) -> HeldLock {
         let known = self.locked[&(lock.session, lock.fh)].identities;
-        let is_reused = |at: usize| matches!((known[at], identity(lock.processes[at])), (Ok(then), Ok(now)) if then != now);
+        let is_reused = |at: usize| {
+            let now = identity(lock.processes[at]);
+            known[at].is_ok() && now.is_ok() && known[at] != now
+        };
         let processes = [0, 1].map(|at| if is_reused(at) { 0 } else { lock.processes[at] });
 
         HeldLock { processes, ..*lock }

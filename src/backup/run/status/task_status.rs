@@ -29,8 +29,8 @@ pub(super) const FAILURE_COUNTS_FOR: SignedDuration = SignedDuration::from_secs(
 const UNREVIEWED_PARTS: &str = "since the upgrade, files stay in `backup`. A script that expects \
     an empty directory must now empty it first, or run under `keepfs backup store`: otherwise \
     removed files stay, `>>` grows, and dated names fill the disk. Once all jobs of this node have \
-    run, check a restore, and then run `keepfs backup accept`. Until then, its snapshots from before \
-    the upgrade stay";
+    run, check a restore, and then run `keepfs backup accept`. Until then, its snapshots from \
+    before the upgrade stay";
 
 /// The file in a node's directory that records the last aborted stream: the time, a space and the
 /// reason.
