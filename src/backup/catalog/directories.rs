@@ -57,20 +57,13 @@ pub(crate) fn open_failures(catalog: &dyn Catalog, at: &Manifest) -> Vec<OpenFai
 
 /// Returns the parts that an operator has yet to accept, oldest first.
 ///
-/// Only those of a single command line under `store` need none. Another script may count on an
-/// empty directory, and no part has the size of all jobs, against which the first whole snapshot
-/// could be checked.
+/// A script may count on an empty directory, and no part is known to have the size of all jobs,
+/// against which the first whole snapshot could be checked.
 pub(crate) fn unreviewed_parts(
     catalog: &dyn Catalog,
     node: &str,
 ) -> Result<impl Iterator<Item = Manifest>, Error> {
-    let mut last_line = None;
-    let mut is_one_line = move |part: &Manifest| {
-        part.store_command().is_some_and(|line| last_line.replace(line).is_none_or(|it| it == line))
-    };
-
-    Ok(parts(catalog, node)?
-        .filter(move |it| !is_one_line(it) && !it.reviewed && !it.is_forgotten()))
+    Ok(parts(catalog, node)?.filter(|it| !it.reviewed && !it.is_forgotten()))
 }
 
 /// Returns the parts of the night of a snapshot of the whole directory, oldest first. Only the

@@ -51,10 +51,10 @@ equal "$(wc -l <$nodes/accepted/hold)" 2
 backup hold accepted@$(day 1)Z --release >/dev/null
 equal "$(wc -l <$nodes/accepted/hold)" 0
 
-: the parts of one command line under store need no operator
-has_health warning accepted waiting
+: all parts need the operator
+has_health warning accepted waiting stored
 prints 'keepfs backup accept' backup status waiting --verbose
-backup accept accepted >/dev/null
+for name in accepted stored; do backup accept $name >/dev/null; done
 is_ok accepted stored
 
 : the parts stay together while keep selects one of them, and until they are accepted

@@ -22,9 +22,8 @@ unset PROGRAM
 RELEASE=shifted relaunch
 flag=--add
 
-: several command lines need the operator, and a single one does not
-is_ok split
-for name in failing plain; do
+: each node needs the operator, who here accepts too early
+for name in split held failing plain; do
     prints 'check a restore' backup status $name --verbose
     backup accept $name >/dev/null
     never prints 'check a restore' backup status $name --verbose
