@@ -7,6 +7,9 @@ use super::txn::Txn;
 use super::{Ino, SessionId, Stamp, Tree, Zxid};
 use bincode::{Decode, Encode};
 
+/// The directory in the root that has the records of watchers.
+pub(super) const WATCHERS_NAME: &str = ".watchers";
+
 /// The backup node of the tree. It is hidden from `ls` and from patterns such as `/backup/node/*`.
 pub(crate) const TREE_NODE: &str = ".keepfs-tree";
 /// The file in `/backup` that exists from a rebuild of the catalog until the lost tree is restored
@@ -131,7 +134,7 @@ impl Tree {
     /// Returns whether the tree has anything besides what a new cluster has, the catalog, and the
     /// records of watchers.
     pub(crate) fn has_user_entries(&self) -> bool {
-        let records = super::watchers::directory(self);
+        let records = self.lookup(Ino::ROOT, WATCHERS_NAME.as_bytes()).ok();
         let mut directories = vec![Ino::ROOT];
         while let Some(directory) = directories.pop() {
             for (name, entry) in self.saved_entries(directory) {

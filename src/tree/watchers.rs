@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The name of the records' directory in the root.
-pub(crate) const DIRECTORY: &str = ".watchers";
+pub(crate) const DIRECTORY: &str = super::recovery::WATCHERS_NAME;
 /// The inode number of the root, by which a front end knows a mount of the whole tree.
 pub(crate) const ROOT_INODE: u64 = Ino::ROOT.0;
 /// The inode number of `/backup`, which the version of a watcher of the root leaves out.

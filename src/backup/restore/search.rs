@@ -196,9 +196,6 @@ fn search_among(
 
     let is_merged = partial == Partial::Used && !target.names_a_snapshot();
     let earlier = if is_merged { searcher.earlier_deliveries()? } else { Vec::new() };
-    if is_merged {
-        searcher.report_parts_before_upgrade()?;
-    }
     searcher.finish(earlier)
 }
 
@@ -294,6 +291,8 @@ impl Searcher<'_> {
     /// Returns the other parts of the night of the delivery that was found, and reports the
     /// deliveries whose files the restore lacks.
     fn earlier_deliveries(&mut self) -> Result<Vec<Source>, Error> {
+        self.report_parts_before_upgrade()?;
+
         let found = self.sources.iter().find(|it| it.is_delivered_directory());
         let Some(found) = found else { return Ok(Vec::new()) };
         let all = deliveries::up_to(&*self.opener.catalog, &self.target.node, &found.name)?;

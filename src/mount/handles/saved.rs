@@ -83,6 +83,12 @@ struct SavedStrategy {
     progress: SaveProgress,
 }
 
+impl SavedStrategy {
+    fn of(StrategySave { path, progress }: &StrategySave) -> SavedStrategy {
+        SavedStrategy { path: path.clone(), progress: progress.lock().clone() }
+    }
+}
+
 #[derive(Encode, Decode)]
 struct SavedRead {
     data: Vec<u8>,
@@ -177,18 +183,6 @@ impl Table {
             _ => return None,
         };
 
-        let save_strategy = |StrategySave { path, progress }: &StrategySave| SavedStrategy {
-            path: path.clone(),
-            progress: progress.lock().clone(),
-        };
-        // Barriers are not saved, so neither is a read that one may have outdated.
-        let last_barrier = self.barriers.front().map(|(_, at)| *at);
-        let read = last_full_read.lock().filter(|it| it.is_recent() && Some(it.at) > last_barrier);
-        let save_read = |read: FullRead| SavedRead {
-            data: read.equivalent_data(tree, *ino),
-            age: read.at.elapsed(),
-        };
-
         let own_details = Details {
             reads_draft_of: *reads_draft_of,
             grant: grant.clone(),
@@ -209,9 +203,9 @@ impl Table {
             kind,
             created: created.lock().clone(),
             opener: *opener,
-            strategy: strategy.as_deref().map(save_strategy),
+            strategy: strategy.as_deref().map(SavedStrategy::of),
             direct: *direct,
-            last_full_read: read.map(save_read),
+            last_full_read: last_full_read.lock().and_then(|it| self.save_read(it, *ino, tree)),
             takeover: *takeover.lock(),
             is_fresh: fresh.iter().any(|it| it.handle.fh == *fh && it.is_fresh()),
             truncates: truncates.load(Ordering::Acquire),
@@ -220,6 +214,15 @@ impl Table {
             truncation: *truncation,
             lock: locks.iter().find(|lock| lock.fh == *fh).map(|it| self.without_reused_pids(it)),
         })
+    }
+
+    fn save_read(&self, read: FullRead, ino: Ino, tree: &Tree) -> Option<SavedRead> {
+        // Barriers are not saved, so neither is a read that one may have outdated.
+        let last_barrier = self.barriers.front().map(|(_, at)| *at);
+        let is_needed = read.is_recent() && Some(read.at) > last_barrier;
+
+        is_needed
+            .then(|| SavedRead { data: read.equivalent_data(tree, ino), age: read.at.elapsed() })
     }
 
     fn restore(
