@@ -4,17 +4,14 @@
 remote=(--cluster "$(issue)" --state client --name client)
 
 : the records are no work of a user: they neither fill a new tree nor take its undo
-keepfs watch o/none -- true &
-keepfs watchers --wait --hosts 1 o/none >/dev/null
-keepfs tree save new --at o.data >/dev/null
 mkdir o/first
-fails_with 'has an empty tree' keepfs tree restore new o --delete
-kill $!
-soon rmdir o/.watchers
 keepfs watch o/none -- true &
 keepfs watchers --wait --hosts 1 o/none >/dev/null
 keepfs undo o >/dev/null
 never test -e o/first
+keepfs tree save new --at o.data >/dev/null
+mkdir o/second
+fails_with 'has an empty tree' keepfs tree restore new o --delete
 kill $!
 
 mkdir o/app source
