@@ -2,7 +2,8 @@
 //!
 //! The encoding is the [`VERSION`] and the CRC-32 of the rest, both little-endian, and then a
 //! [`SavedMount`] in bincode. Each part defines its own share. A change to any of those types needs
-//! a new version, and a decoder for that of the last release. Bytes after the end are ignored.
+//! a new version, and a decoder for that of the last release. Bytes after the end are ignored, so a
+//! part can be [`Appended`] without one.
 //!
 //! The functions that save take their structures apart without `..`. A new field then does not
 //! compile until it is saved, or left out for a stated reason.
@@ -16,6 +17,7 @@ use crate::mount::drafts::scratch::SavedScratchFiles;
 use crate::mount::drafts::{Progress, versions};
 use crate::mount::ephemeral::saved::SavedEphemerals;
 use crate::mount::handles::HandleKind;
+use crate::mount::handles::emptying::SavedEmptyVersions;
 use crate::mount::handles::saved::{HandleDetails, SavedHandles, SpillRights};
 use crate::mount::history::views::SavedView;
 use crate::mount::holdings::{HoldingsFile, LockKind, Record};
@@ -29,8 +31,9 @@ use crate::mount::{Mount, MountCore};
 use crate::procfs::processes::process_of;
 use crate::tree::{LockOwner, Tree, Zxid};
 use bincode::config::standard;
+use bincode::de::{BorrowDecoder, Decoder};
 use bincode::error::DecodeError;
-use bincode::{Decode, Encode};
+use bincode::{BorrowDecode, Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -64,6 +67,29 @@ pub(super) struct SavedFiles {
     draft_details: DraftDetails,
     scratch_files: SavedScratchFiles,
     unlinks: SavedUnlinks,
+    empty_versions: Appended<SavedEmptyVersions>,
+}
+
+/// A last part, which the previous release neither writes nor reads.
+#[derive(Encode)]
+struct Appended<T>(T);
+
+impl<C, T: Decode<C> + Default> Decode<C> for Appended<T> {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        match T::decode(decoder) {
+            // The checksum has shown that nothing was cut off.
+            Err(DecodeError::UnexpectedEnd { .. }) => Ok(Appended(T::default())),
+            decoded => decoded.map(Appended),
+        }
+    }
+}
+
+impl<'de, C, T: Decode<C> + Default> BorrowDecode<'de, C> for Appended<T> {
+    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(
+        decoder: &mut D,
+    ) -> Result<Self, DecodeError> {
+        Self::decode(decoder)
+    }
 }
 
 /// The cause of an error if the previous daemon is too old for its mount to be taken over.
@@ -207,6 +233,7 @@ impl Mount {
                 draft_details,
                 scratch_files,
                 unlinks,
+                empty_versions: Appended(handles.save_empty_versions()),
             },
         }
     }
@@ -250,6 +277,7 @@ impl Mount {
             files.spill_rights,
             files.handle_details,
         );
+        self.core.handles.restore_empty_versions(files.empty_versions.0);
         self.core.handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
         self.core.restore_drafts(files.drafts);
@@ -278,6 +306,7 @@ impl Mount {
             files.spill_rights,
             files.handle_details,
         );
+        handles.restore_empty_versions(files.empty_versions.0);
         handles.recover_failed_writes();
         self.core.cache.restore(files.kernel);
 
@@ -337,7 +366,8 @@ mod tests {
 
         for state in GOLDEN {
             let encoded = SavedMount::decode(state).unwrap().encode();
-            assert_eq!(sorted_body(&encoded), sorted_body(state));
+            let without_appended = encoded.strip_suffix(&[0]).unwrap();
+            assert_eq!(sorted_body(without_appended), sorted_body(state));
         }
     }
 

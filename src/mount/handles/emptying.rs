@@ -5,12 +5,12 @@
 
 use super::{Handles, Table};
 use crate::tree::{Ino, SessionId};
-use std::collections::{BTreeMap, BTreeSet};
+use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
 
 type Open = Box<dyn FnOnce() + Send>;
 
-/// The part of an open inode that readers ask for. It is not handed over, but
-/// [derived](Table::restore_shown).
+/// The part of an open inode that readers ask for.
 #[derive(Default)]
 pub(super) struct Emptying {
     /// The version whose truncation a change has taken along.
@@ -18,6 +18,10 @@ pub(super) struct Emptying {
     /// The version that reads as empty.
     pub shown: Option<u64>,
 }
+
+/// The versions that read as empty at a handover.
+#[derive(Default, Encode, Decode)]
+pub(in crate::mount) struct SavedEmptyVersions(Vec<(Ino, u64)>);
 
 /// The opens that wait, by the inode and the version that they have found.
 pub(super) type WaitingOpens = BTreeMap<(Ino, u64), Vec<Open>>;
@@ -52,6 +56,16 @@ impl Handles {
         }
     }
 
+    pub(in crate::mount) fn save_empty_versions(&self) -> SavedEmptyVersions {
+        let table = self.table.lock();
+        let shown = table.open.iter().filter_map(|(ino, it)| Some((*ino, it.emptying.shown?)));
+        SavedEmptyVersions(shown.collect())
+    }
+
+    pub(in crate::mount) fn restore_empty_versions(&self, saved: SavedEmptyVersions) {
+        saved.0.into_iter().for_each(|(ino, version)| self.show_empty(ino, version));
+    }
+
     /// Records that a truncation which was taken is committed, or will never be.
     pub(in crate::mount) fn end_truncation(&self, ino: Ino) {
         let mut table = self.table.lock();
@@ -75,25 +89,6 @@ impl Handles {
 }
 
 impl Table {
-    /// Finds the versions that read as empty before a handover: only then was a reader opened after
-    /// a truncator. Handles are numbered in the order of their opening.
-    pub(super) fn restore_shown(&mut self) {
-        let mut handles = Vec::from_iter(self.handles.values());
-        handles.sort_by_key(|handle| handle.fh);
-
-        let mut truncated = BTreeSet::new();
-        for handle in handles {
-            let may_read = handle.flags & libc::O_ACCMODE != libc::O_WRONLY;
-            if may_read
-                && truncated.contains(&handle.ino)
-                && let Some(open) = self.open.get_mut(&handle.ino)
-            {
-                open.emptying.shown = open.truncation.map(|it| it.version);
-            }
-            truncated.extend(handle.truncates().then_some(handle.ino));
-        }
-    }
-
     /// Returns the stage, and the session in which alone a deferred truncation can be applied.
     fn stage(&self, ino: Ino, version: u64) -> Option<(Stage, Option<SessionId>)> {
         let open = self.open.get(&ino)?;

@@ -138,7 +138,6 @@ impl Handles {
 
             table.restore(commands.remove(&handle.fh), spill_right, handle, details);
         }
-        table.restore_shown();
     }
 
     pub(in crate::mount) fn save_spill_rights(&self) -> SpillRights {
@@ -170,7 +169,7 @@ impl Table {
             is_rewritten: _,
         } = handle;
         // The successor counts the handles again, and finds the orphans in the tree.
-        // Its next reader waits for the first write again.
+        // `emptying` has a part of its own in the saved state.
         let OpenInode { truncation, fresh, locks, handles: _, writers: _, orphan: _, emptying: _ } =
             &self.open[ino];
 

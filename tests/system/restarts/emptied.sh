@@ -1,22 +1,23 @@
 # A restart does not change what a reader sees of a truncation that waits for its first write.
-for name in late early; do echo old >h/$name; done
+for name in late early closed; do echo old >h/$name; done
 prelude="import os, time
 def await_file(name):
     while not os.path.exists(name): time.sleep(0.05)
 "
 
 python3 -c "$prelude
-early = os.open('h/early', os.O_RDONLY)
+early, closed = [os.open(name, os.O_RDONLY) for name in ('h/early', 'h/closed')]
 open('opened', 'w')
 await_file('truncated')
 late = os.open('h/late', os.O_RDONLY)
+os.close(os.open('h/closed', os.O_RDONLY))
 for step in 'truncated', 'restarted', 'written':
     await_file(step)
-    print(os.pread(early, 9, 0), os.pread(late, 9, 0), flush=True)" >seen & reader=$!
+    print(*[os.pread(file, 9, 0) for file in (early, closed, late)], flush=True)" >seen & reader=$!
 soon test -e opened
 
 python3 -c "$prelude
-early, late = [os.open(name, os.O_WRONLY | os.O_TRUNC) for name in ('h/early', 'h/late')]
+*_, late = [os.open(name, os.O_WRONLY | os.O_TRUNC) for name in ('h/early', 'h/closed', 'h/late')]
 open('truncated', 'w')
 await_file('write')
 os.write(late, b'new')
@@ -30,6 +31,6 @@ touch restarted
 soon sh -c '[ $(wc -l <seen) = 2 ]'
 touch write
 wait $reader
-equal "$(<seen)" "b'old\n' b''
-b'old\n' b''
-b'old\n' b'new'"
+equal "$(<seen)" "b'old\n' b'' b''
+b'old\n' b'' b''
+b'old\n' b'' b'new'"

@@ -115,7 +115,7 @@ fn locks_queues_entries_and_jobs_carry_on() {
 /// K1, K2, U4.
 #[test]
 fn a_mount_of_0_1_9_is_upgraded_with_its_files_locks_and_drafts() {
-    for scenario in ["files", "locks", "draft_upgrade"] {
+    for scenario in ["files", "locks", "draft_upgrade", "reader_upgrade"] {
         run_from(Release::V0_1_9, scenario);
     }
 }
