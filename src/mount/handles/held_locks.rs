@@ -34,7 +34,11 @@ pub(super) struct LockDetails {
 
 impl LockDetails {
     pub(super) fn of(lock: &HeldLock) -> LockDetails {
-        LockDetails { identities: lock.processes.map(identity), extent: None }
+        let [locker, opener] = lock.processes;
+        let of_locker = identity(locker);
+        let of_opener = if opener == locker { of_locker } else { identity(opener) };
+
+        LockDetails { identities: [of_locker, of_opener], extent: None }
     }
 }
 
