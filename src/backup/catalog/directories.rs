@@ -66,7 +66,7 @@ pub(crate) fn unreviewed_parts(
     Ok(parts(catalog, node)?.filter(|it| !it.reviewed && !it.is_forgotten()))
 }
 
-/// Returns the parts of the night of a snapshot of the whole directory, oldest first. Only the
+/// Returns the good parts of the night of a snapshot of the whole directory, oldest first. Only the
 /// first snapshots after an upgrade have any.
 pub(crate) fn parts_before(
     catalog: &dyn Catalog,
@@ -76,8 +76,8 @@ pub(crate) fn parts_before(
         return Ok(Vec::new());
     };
 
-    let deliveries = parts(catalog, &whole.host)?.filter_map(Delivery::of);
-    Ok(deliveries.filter(|it| it.is_near(time) && !it.manifest.is_forgotten()).collect())
+    let good = parts(catalog, &whole.host)?.filter(|it| it.is_whole() && !it.is_forgotten());
+    Ok(good.filter_map(Delivery::of).filter(|it| it.is_near(time)).collect())
 }
 
 /// Returns the parts, oldest first. They precede the snapshots of the whole directory.

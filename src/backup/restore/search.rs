@@ -323,8 +323,8 @@ impl Searcher<'_> {
         Ok(sources)
     }
 
-    /// Reports the parts whose files a whole directory of the same night lacks. An earlier run of
-    /// its own command line is replaced by it.
+    /// Reports the parts whose files a whole directory of the same night lacks. That includes the
+    /// runs of its own command line, which can write other files each time.
     fn report_parts_before_upgrade(&mut self) -> Result<(), Error> {
         let is_whole_directory =
             |it: &&Source| it.manifest.whole_directory.is_some() && it.found.entry.is_directory();
@@ -333,17 +333,11 @@ impl Searcher<'_> {
             return Ok(());
         };
 
-        let mut replaced = BTreeSet::from_iter(whole.manifest.store_command());
+        let parts = directories::parts_before(&*self.opener.catalog, &whole.manifest)?;
         let mut restored = None;
-        for part in directories::parts_before(&*self.opener.catalog, &whole.manifest)?.iter().rev()
-        {
-            let manifest = &part.manifest;
-            if !manifest.is_whole()
-                || manifest.store_command().is_some_and(|it| !replaced.insert(it))
-            {
-                continue;
-            }
 
+        for part in parts.iter().rev() {
+            let manifest = &part.manifest;
             let restored =
                 restored.get_or_insert_with(|| self.read_listing(&whole).unwrap_or_default());
             if self.has_other_files(part, restored) {

@@ -59,17 +59,8 @@ pub fn hold(
 /// beside a large delivery it can hold one that the restore leaves out.
 fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) -> Result<(), Error> {
     let mut names = vec![snapshot.to_owned()];
-    if !target.names_a_snapshot()
-        && let [newest, earlier @ ..] = &deliveries::up_to(catalog, &target.node, snapshot)?[..]
-    {
-        let neighbors = night::select(newest, earlier, &mut |_| None);
-        names.extend(night::needed(newest, &neighbors).iter().map(|it| it.manifest.name()));
-    }
-
     if !target.names_a_snapshot() {
-        let manifest = Manifest::from_json(&catalog.manifest(&target.node, snapshot)?)?;
-        let parts = directories::parts_before(catalog, &manifest)?;
-        names.extend(parts.iter().filter(|it| it.manifest.is_whole()).map(|it| it.manifest.name()));
+        names.extend(rest_of_night(catalog, &target.node, snapshot)?);
     }
 
     for name in names {
@@ -83,6 +74,20 @@ fn place(catalog: &TreeCatalog, target: &Target, snapshot: &str, note: &Note) ->
         })?;
     }
     Ok(())
+}
+
+/// Returns the parts that belong to the night of `snapshot`.
+fn rest_of_night(catalog: &TreeCatalog, node: &str, snapshot: &str) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    if let [newest, earlier @ ..] = &deliveries::up_to(catalog, node, snapshot)?[..] {
+        let neighbors = night::select(newest, earlier, &mut |_| None);
+        names.extend(night::needed(newest, &neighbors).iter().map(|it| it.manifest.name()));
+    }
+
+    let manifest = Manifest::from_json(&catalog.manifest(node, snapshot)?)?;
+    let parts = directories::parts_before(catalog, &manifest)?;
+    names.extend(parts.iter().map(|it| it.manifest.name()));
+    Ok(names)
 }
 
 /// Ends the holds of the `chosen` snapshots. One that `target` names is released even if it is a

@@ -1,11 +1,16 @@
 # Several jobs share a directory, and release 0.1.9 is upgraded between two of them.
 export PROGRAM=$release
 . "$here/../backup/scenarios/nights.sh"
-directories 'last 1' split held failing plain
+directories 'last 1' split held failing plain loop
 # Has the job $2 of node $1 write the output of command $3, or else a dump.
 job() {
     command=${3-dump 40} "${PROGRAM:-keepfs}" backup store $1 ${flag-} --at o -- \
         bash -c "\$command >\$KEEPFS_BACKUP_DIR/$2" 2>said
+}
+# One command line writes the dump that its environment names.
+looped() {
+    name=$1 "${PROGRAM:-keepfs}" backup store loop ${flag-} --at o -- \
+        bash -c 'dump 40 >$KEEPFS_BACKUP_DIR/$name' 2>said
 }
 script() { setsid -w bash -ec "cd $nodes/$1/backup; $2"; }
 has_good() { grep -qsx 1 $nodes/$1/snapshots/2*/files/$2 || fail "no snapshot of $1 has the good $2"; }
@@ -13,6 +18,7 @@ has_good() { grep -qsx 1 $nodes/$1/snapshots/2*/files/$2 || fail "no snapshot of
 set_clock 1 2
 job split crm
 job held crm
+looped crm
 job failing shop
 never job failing shop broken
 job failing crm
@@ -38,6 +44,8 @@ fails_with 'from before the upgrade' backup restore split some
 equal "$(ls some)" shop
 prune 1 split
 has_good split crm
+looped shop
+fails_with 'from before the upgrade' backup restore loop looped
 
 for n in 2 3 4; do
     set_clock $n 2
