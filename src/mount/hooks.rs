@@ -42,8 +42,10 @@ impl Hooks {
         &self,
         caller: Caller,
         command: &Command,
+        may_block: bool,
     ) -> Result<Option<SpoolOperation>, Refusal> {
-        self.spool.upgrade().map_or(Ok(None), |spool| spool.begin_operation(caller, command))
+        let Some(spool) = self.spool.upgrade() else { return Ok(None) };
+        spool.begin_operation(caller, command, may_block)
     }
 
     /// Returns the process-bound or leased entry that `command` would create, with the part that

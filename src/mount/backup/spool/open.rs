@@ -387,7 +387,7 @@ impl SpooledBackups {
         room.map_err(|error| io::Error::from_raw_os_error(error.errno()))
     }
 
-    fn submit_and_wait(&self, command: Command) -> io::Result<()> {
+    pub(super) fn submit_and_wait(&self, command: Command) -> io::Result<()> {
         let cluster = &self.core.cluster;
         let answer = cluster.wait_for_session().and_then(|it| cluster.submit_and_wait(it, command));
         answer.map(drop).map_err(errno::io_of_failure)

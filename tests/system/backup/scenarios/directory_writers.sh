@@ -36,7 +36,20 @@ keepfs lock h/lock/fence -- cp half h/backup/node/fenced/backup
 stored fenced
 tar -C $nodes/fenced/backup -c half | tar -xO | cmp - half
 
-: and of one that has no room for further attributes
+: the next holder can move and change the files that the last one could not mark
+mkdir -p $nodes/rotated/backup
+keepfs role $nodes/rotated --trust h >/dev/null
+keepfs role $nodes/rotated/backup --fence o/lock/fence >/dev/null
+keepfs lock h/lock/fence -- sh -ec 'cd h/backup/node/rotated/backup; mkdir d
+    for name in moved d/below touched linked; do echo 1 >$name; done'
+stored rotated
+soon queued /backup/node/rotated 0
+keepfs lock o/lock/fence -- sh -ec "cd $nodes/rotated/backup
+    mv moved moved.1; mv d e; chmod 600 touched; ln linked a; rm linked; cat moved.1 >copy
+    echo >../commit"
+equal "$(restored rotated)" 'a:1 copy:1 e/below:1 moved.1:1 touched:1'
+
+: other hosts see the size of a file that has no room for further attributes
 cp half full
 for name in 1 2 3 4; do setfattr -n user.$name -v $(printf %04080d) full; done
 by_itself crowded "cp -a $work/full .; echo >../commit"
