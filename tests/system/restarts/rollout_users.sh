@@ -54,5 +54,13 @@ soon test -e ran.r -a -e ran.c
 equal "$("${await[@]}" --json s/team | jq -c 'map(.host)')" '["d","s"]'
 equal "$(cat said)" ''
 
+: a host cannot tell the version of a path outside its subtrees
+keepfs watch -it o/unseen -- true &
+"${await[@]}" --hosts 1 o/unseen >/dev/null
+version() { keepfs watchers --json "$@" | jq -r 'map(select(.path == "/unseen").version) | .[]'; }
+equal "$(version o)" current
+soon eval '[ "$(version s)" = unknown ]'
+equal "$(version --cluster "$team" --state f --name f /)" unknown
+
 : a host that cannot see the records does not take that for none
 fails_with 'read only other paths' keepfs watchers --cluster "$(issue --read /team)" --state e /team

@@ -33,6 +33,8 @@ pub trait WatcherAccess: EntrySource + Send {
     /// Returns the watchers of all paths. Fails if this host cannot know them.
     fn watchers(&self) -> Result<Vec<Watcher>, Error>;
     fn read_link(&self, at: &Path) -> Option<PathBuf>;
+    /// Returns whether this host's token lets it read all that is at and below a resolved path.
+    fn has_all_of(&self, path: &Path) -> bool;
 
     /// Adds this much of each path to what the source has. A mount has everything.
     fn include(&mut self, _wanted: &[(&str, Detail)]) -> Result<(), Error> {

@@ -130,4 +130,9 @@ impl WatcherAccess for MountedWatchers {
     fn read_link(&self, at: &Path) -> Option<PathBuf> {
         fs::read_link(at).ok()
     }
+
+    fn has_all_of(&self, path: &Path) -> bool {
+        let subtrees = find_mount::subtrees_below(&self.root);
+        subtrees.is_none_or(|it| it.split('\0').any(|top| path.starts_with(self.root.join(top))))
+    }
 }

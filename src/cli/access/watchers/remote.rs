@@ -128,6 +128,10 @@ impl WatcherAccess for RemoteWatchers {
         self.remote.read_link(at)
     }
 
+    fn has_all_of(&self, path: &Path) -> bool {
+        self.remote.files.cluster().tree().has_all_of(path.as_os_str().as_encoded_bytes())
+    }
+
     fn include(&mut self, wanted: &[(&str, Detail)]) -> Result<(), Error> {
         let add = |needs: Needs, (path, detail): &(&str, Detail)| needs.and([path], *detail);
         let needs = wanted.iter().fold(self.needs.clone(), add);

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 pub enum Version {
     Current,
     Behind,
-    /// This user may not read all that the watcher does.
+    /// This user or host may not read all that the watcher does.
     Unknown,
     /// The watcher has ended while it was awaited.
     Ended,
@@ -87,7 +87,9 @@ fn current_version(access: &mut dyn WatcherAccess, record: &Record) -> Result<Op
     if !watched.resolved.starts_with(access.root()) {
         return Ok(Some(NO_ENTRIES));
     }
-    if access.stat(&watched.resolved).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
+    if !access.has_all_of(&watched.resolved)
+        || access.stat(&watched.resolved).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied)
+    {
         return Ok(None);
     }
 
