@@ -42,10 +42,8 @@ impl Hooks {
         &self,
         caller: Caller,
         command: &Command,
-        may_block: bool,
     ) -> Result<Option<SpoolOperation>, Refusal> {
-        let Some(spool) = self.spool.upgrade() else { return Ok(None) };
-        spool.begin_operation(caller, command, may_block)
+        self.spool.upgrade().map_or(Ok(None), |spool| spool.begin_operation(caller, command))
     }
 
     /// Returns the process-bound or leased entry that `command` would create, with the part that

@@ -47,7 +47,7 @@ struct Submission {
     writer: Writer,
     checked: Option<SessionId>,
     command: Command,
-    /// Whether the local tree has caught up since the command was made. It is then in the pool.
+    /// Whether the local tree has caught up since the command was made.
     is_current: bool,
 }
 
@@ -371,7 +371,7 @@ impl MountCore {
             Err(refusal) => return on_result(owner, Err(Failure::Refused(refusal))),
         };
         let hooks = self.hooks();
-        let spooled = match hooks.begin_spool_operation(caller, &command, is_current) {
+        let spooled = match hooks.begin_spool_operation(caller, &command) {
             Ok(spooled) => spooled,
             // The other mount may have finished, because an unlock waits for no host.
             Err(Refusal::WouldBlock) if !is_current => {

@@ -53,8 +53,6 @@ pub(crate) struct DataMark {
     pub has_failed: bool,
     /// The last good version, if that work has overwritten one.
     pub stand_in: Option<FileVersion>,
-    /// The size of the writer's version, if a fence may keep it from marking that as stored.
-    pub written_size: Option<u64>,
 }
 
 impl DataMark {
@@ -76,7 +74,7 @@ impl DataMark {
         let stored = self.stored.map_or(0, |it| it.data.size);
         match self.current() {
             Some(_) => MarkedSize::Stored(stored),
-            None => MarkedSize::Outdated(self.written_size.unwrap_or(stored)),
+            None => MarkedSize::Outdated(stored),
         }
     }
 }
@@ -119,7 +117,7 @@ mod tests {
         let data = StoredData { size: 300, blobs: 1, id: [7; 32] };
         let stored = Some(FileVersion { data, mtime: Time::new(0, 5), mode: 4, uid: 5, gid: 6 });
         let mark = DataMark { stored, writer: Some(9), has_failed: true, ..DataMark::default() };
-        let expected = format!("01fb2c0101{}fd05003c31d20521260405060109010000", "07".repeat(32));
+        let expected = format!("01fb2c0101{}fd05003c31d205212604050601090100", "07".repeat(32));
 
         assert_eq!(hex::encode(mark.encode()), expected);
         assert_eq!(DataMark::decode(&mark.encode()), Some(mark));

@@ -56,7 +56,17 @@ impl AccessArgs {
         if self.fence.is_some() && has_reports && directory != mount {
             return Err(Error::Other(
                 "a fence here would keep keepfs from recording a node's failures: create the \
-                 node's `backup`, and fence that"
+                 node's `backup` as a file, and fence that"
+                    .into(),
+            ));
+        }
+
+        let in_nodes = directory.strip_prefix(mount.join("backup/node"));
+        let is_backup = in_nodes.is_ok_and(|it| it.iter().nth(1).is_some_and(|it| it == "backup"));
+        if self.fence.is_some() && is_backup && directory.is_dir() {
+            return Err(Error::Other(
+                "a fence would keep keepfs from recording which files of a `backup` directory are \
+                 stored: run the job under `keepfs lock`, without a fence"
                     .into(),
             ));
         }

@@ -90,6 +90,15 @@ impl BackupDir {
         text_files::host(&self.0.tree(), node.directory)
     }
 
+    fn has_harmful_fence(&self, node: &Node) -> bool {
+        let tree = self.0.tree();
+        let backup = tree.lookup(node.directory, b"backup").ok();
+        let directory =
+            backup.filter(|it| tree.attributes(*it).is_some_and(|it| it.is_directory()));
+
+        tree.is_fenced(directory.unwrap_or(node.directory))
+    }
+
     /// Parses a node's `strategy`, and returns its valid tasks and its errors.
     pub fn tasks(&self, node: &Node) -> (Vec<Task>, Vec<Fault>) {
         if self.has_untrusted_owner(node) {
@@ -97,9 +106,10 @@ impl BackupDir {
                 "the file and its directory must be owned by root or by the daemon's user".into();
             return (Vec::new(), vec![Fault { line: 1, why }]);
         }
-        if self.0.tree().is_fenced(node.directory) {
-            let why = "a fence covers the node, so keepfs can record none of its failures: remove \
-                       it with `keepfs role --no-fence`, and fence the node's `backup`";
+        if self.has_harmful_fence(node) {
+            let why = "a fence covers the node or its `backup` directory, so keepfs cannot record \
+                       failures there: remove it with `keepfs role --no-fence`. Only a `backup` \
+                       that is a file can have one";
             return (Vec::new(), vec![Fault::new(1, why.to_owned())]);
         }
 

@@ -1,5 +1,4 @@
-//! Attaches the commands that change a `backup` directory to its backup. Nothing here blocks
-//! unless it says so.
+//! Attaches the commands that change a `backup` directory to its backup. Nothing here blocks.
 
 use super::claims::{Claim, Claimant};
 use super::local::Holds;
@@ -37,26 +36,21 @@ struct Effect {
     /// The inode that loses a name, with that name and the inode's time.
     unlinked: Option<(Ino, NameHash, Time)>,
     renamed: Option<Ino>,
-    /// The inode that changes places with it.
-    exchanged: Option<Ino>,
     /// The inode whose attributes change, and whether it gets a time of the caller's choice.
     changed: Option<(Ino, bool)>,
 }
 
 impl SpooledBackups {
-    /// Attaches a command to the backup of the directory that it changes, if any. A second try,
-    /// after `WouldBlock`, `may_block`.
+    /// Attaches a command to the backup of the directory that it changes, if any.
     ///
     /// # Errors
     /// `CrossDevice` for a link or rename across the `backup` directory's boundary, so that `mv`
-    /// copies. `WouldBlock` if the local tree shows that another mount is writing there, or if a
-    /// file needs its mark first. `Busy` if that fails or too many backups are unfinished, and
-    /// `NoSpace` for one name too many.
+    /// copies. `WouldBlock` if the local tree shows that another mount is writing there. `Busy` if
+    /// too many backups are unfinished, and `NoSpace` for one name too many.
     pub(crate) fn begin_operation(
         self: &Arc<Self>,
         caller: Caller,
         command: &Command,
-        may_block: bool,
     ) -> Result<Option<SpoolOperation>, Refusal> {
         let target = match command {
             Command::Create(create) => create.parent,
@@ -84,19 +78,7 @@ impl SpooledBackups {
             return Ok(None);
         }
         let is_claimed = self.claimant(&tree, directory, Claim::Writer) == Claimant::Other;
-        let mut to_mark = effect.touched();
-        to_mark.retain(|it| !is_claimed && self.may_need_late_marks(&tree, *it));
         drop(tree);
-
-        for top in to_mark {
-            if !may_block {
-                return Err(Refusal::WouldBlock);
-            }
-            self.set_late_marks(directory, top).map_err(|error| {
-                log::warn!("a file of a `backup` directory cannot be marked as stored: {error}");
-                Refusal::Busy
-            })?;
-        }
 
         if !effect.adds {
             return Ok(self.join(directory).ok().map(|guard| SpoolOperation { guard, effect }));
@@ -146,13 +128,12 @@ fn check(tree: &Tree, command: &Command, directory: Option<Ino>) -> Result<(), R
         Command::Rename { from, name, to, new_name, .. } => {
             crosses_spool_boundary(tree, [(*from, name), (*to, new_name)])
         }
-        // No snapshot has the directory's own attributes.
-        Command::SetXattr { ino, name, .. }
-            if directory == Some(*ino) && **name == *FENCE_XATTR =>
-        {
+        // This removes a fence, which a directory can have brought along.
+        Command::SetXattr { name, value, .. } if **name == *FENCE_XATTR && value.is_empty() => {
             false
         }
-        // No snapshot could hold tickets, fences and similar entries.
+        // No snapshot could hold tickets, fences and similar entries. A fence would also refuse the
+        // marks, which are set after the writer has ended.
         Command::SetXattr { name, .. }
             if directory.is_some() && name.starts_with(b"user.keepfs.") =>
         {
@@ -188,12 +169,6 @@ fn crosses_spool_boundary(tree: &Tree, ends: [(Ino, &[u8]); 2]) -> bool {
 }
 
 impl Effect {
-    /// Returns the inodes that stay, but get another path or other attributes.
-    fn touched(&self) -> Vec<Ino> {
-        let changed = self.changed.map(|(ino, _)| ino);
-        [self.renamed, self.exchanged, changed].into_iter().flatten().collect()
-    }
-
     fn of(tree: &Tree, command: &Command, directory: Ino) -> Effect {
         let unlinked = |parent: &Ino, name: &[u8]| {
             let entry = tree.attributes(tree.lookup(*parent, name).ok()?)?;
@@ -212,9 +187,7 @@ impl Effect {
             Command::Rename { from, name, to, new_name, how } => {
                 let renamed = tree.lookup(*from, name).ok();
                 let unlinked = unlinked(to, new_name).filter(|_| *how != RenameMode::Exchange);
-                let exchanged = tree.lookup(*to, new_name).ok().filter(|_| unlinked.is_none());
-                let names = -isize::from(unlinked.is_some());
-                Effect { names, unlinked, renamed, exchanged, ..adding }
+                Effect { names: -isize::from(unlinked.is_some()), unlinked, renamed, ..adding }
             }
             Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 Effect { names: -1, unlinked: unlinked(parent, name), ..Effect::default() }

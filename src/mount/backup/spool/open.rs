@@ -14,8 +14,7 @@ use crate::backup_api::streams::{StreamSource, wait};
 use crate::mount::Caller;
 use crate::mount::kernel::errno;
 use crate::tree::{
-    Command, DATA_XATTR, DataMark, Ino, SessionId, SetAttributes, StoredData, TimeOrStamp,
-    XattrMode,
+    Command, DATA_XATTR, DataMark, Ino, SetAttributes, StoredData, TimeOrStamp, XattrMode,
 };
 use crate::util::disk_reserve;
 use parking_lot::Mutex;
@@ -226,27 +225,9 @@ impl OpenSpooled {
     }
 
     /// Handles a close, before the reply. `opener` is set if that process has opened the file.
-    pub(in crate::mount) fn flush(&self, spool: &SpooledBackups, opener: Option<u32>) {
-        let Some(BusyGuard(backup)) = &self.busy else { return };
-        if let Some(opener) = opener {
+    pub(in crate::mount) fn flush(&self, opener: Option<u32>) {
+        if let Some((BusyGuard(backup), opener)) = self.busy.as_ref().zip(opener) {
             backup.writers.lock().closed_by(opener, backup.directory, self.ino);
-        }
-
-        // A fence admits the mark only while the writer has its lock. Other hosts then find the
-        // file in the snapshot by its time, but need its size at once.
-        let local = self.spooled.local.lock();
-        let tree = spool.core.cluster.tree();
-        let is_fenced = !tree.passes_fences(self.ino, SessionId::NONE);
-        let in_tree = tree.data_mark(self.ino);
-        drop(tree);
-
-        let mark = DataMark { written_size: Some(self.spooled.size()), ..in_tree };
-        if is_fenced
-            && local.holds == Holds::Unstored
-            && is_ours(&in_tree, spool.id)
-            && mark != in_tree
-        {
-            let _ = spool.submit_and_wait(set_mark(self.ino, &mark));
         }
     }
 
@@ -387,7 +368,7 @@ impl SpooledBackups {
         room.map_err(|error| io::Error::from_raw_os_error(error.errno()))
     }
 
-    pub(super) fn submit_and_wait(&self, command: Command) -> io::Result<()> {
+    fn submit_and_wait(&self, command: Command) -> io::Result<()> {
         let cluster = &self.core.cluster;
         let answer = cluster.wait_for_session().and_then(|it| cluster.submit_and_wait(it, command));
         answer.map(drop).map_err(errno::io_of_failure)

@@ -318,7 +318,6 @@ impl Item<'_> {
         let mark = &mut self.file.as_mut().expect("only a file has data").mark;
         mark.stored = Some(FileVersion::of(&self.attributes, data));
         mark.writer = None;
-        mark.written_size = None;
     }
 }
 

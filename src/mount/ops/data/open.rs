@@ -458,7 +458,7 @@ impl Mount {
                 let open = Arc::clone(open);
                 let opener = (handle.opener == caller.pid).then_some(caller.pid);
                 self.core.pending.pool.run(move || {
-                    open.flush(&mount.spool, opener);
+                    open.flush(opener);
                     mount.locks.unlock_at_flush(caller, ino, owner, || reply.ok());
                 });
             }

@@ -1,6 +1,6 @@
-# Writers that are restarted, refused, fenced, squashed or overtaken harm no other's files.
+# Writers that are restarted, refused, squashed or overtaken harm no other's files.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories restarted fenced crowded shared private sparse paused squashed
+directories restarted crowded shared private sparse paused squashed
 export night=1
 on=h
 # Starts the observer $1, with further flags for its token.
@@ -28,26 +28,6 @@ soon holds said 'Permission denied'
 soon queued /backup/node/own 0
 on=o by_itself own 'echo 2 >db; echo >../commit'
 kill $!
-
-: other hosts see the size of a file behind a fence
-mkdir o/lock/fence
-keepfs role $nodes/fenced/backup --fence o/lock/fence >/dev/null
-keepfs lock h/lock/fence -- cp half h/backup/node/fenced/backup
-stored fenced
-tar -C $nodes/fenced/backup -c half | tar -xO | cmp - half
-
-: the next holder can move and change the files that the last one could not mark
-mkdir -p $nodes/rotated/backup
-keepfs role $nodes/rotated --trust h >/dev/null
-keepfs role $nodes/rotated/backup --fence o/lock/fence >/dev/null
-keepfs lock h/lock/fence -- sh -ec 'cd h/backup/node/rotated/backup; mkdir d
-    for name in moved d/below touched linked; do echo 1 >$name; done'
-stored rotated
-soon queued /backup/node/rotated 0
-keepfs lock o/lock/fence -- sh -ec "cd $nodes/rotated/backup
-    mv moved moved.1; mv d e; chmod 600 touched; ln linked a; rm linked; cat moved.1 >copy
-    echo >../commit"
-equal "$(restored rotated)" 'a:1 copy:1 e/below:1 moved.1:1 touched:1'
 
 : other hosts see the size of a file that has no room for further attributes
 cp half full

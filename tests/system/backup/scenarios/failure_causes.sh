@@ -64,6 +64,16 @@ for directory in o/backup $nodes $nodes/db; do
     fails_with 'fence that' keepfs role $directory --fence o/guard
     fails_with 'not permitted' setfattr -n user.keepfs.fence -v /guard $directory
 done
+mkdir -p $nodes/files/backup o/brought
+fails_with 'without a fence' keepfs role $nodes/files/backup --fence o/guard
+fails_with 'not permitted' setfattr -n user.keepfs.fence -v /guard $nodes/files/backup
+
+: a fence that has come in another way fails the node
+keepfs role o/brought --fence o/guard
+flock o/guard mv -T o/brought $nodes/files/backup
+fails_with 'a fence covers' backup status files --verbose
+keepfs role $nodes/files/backup --no-fence
+never prints 'a fence covers' backup status files --verbose
 keepfs role o --fence o/guard
 fails_with 'a fence covers' backup status db --verbose
 keepfs role o --no-fence
