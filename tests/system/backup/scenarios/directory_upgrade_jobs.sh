@@ -42,10 +42,10 @@ backup hold held@$(day 1)Z >/dev/null
 job split shop
 fails_with 'from before the upgrade' backup restore split some
 equal "$(ls some)" shop
-prune 1 split
-has_good split crm
 looped shop
 fails_with 'from before the upgrade' backup restore loop looped
+prune 1 split
+has_good split crm
 
 for n in 2 3 4; do
     set_clock $n 2
