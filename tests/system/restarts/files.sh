@@ -63,6 +63,15 @@ fails_with 'Input/output error' eval 'echo rest >&8'
 exec 8>&-
 equal "$(ls o/backup/node/n/snapshots | wc -l)" 1
 
+# The changelog has the replica upgraded before the next run in a `backup` directory.
+if [[ $release && $kind = observer ]]; then
+    kill "${pid[o]}"
+    wait "${pid[o]}"
+    launch o 3>&- 4>&- 5>&- 6>&- 7>&-
+    soon is_ready o
+    soon is_ready h
+fi
+
 # No part of a slow copy into a `backup` directory is a good snapshot.
 mkdir h/backup/node/d && rm -f h/backup/node/d/backup && mkdir h/backup/node/d/backup
 python3 - <<'END' & copier=$!
