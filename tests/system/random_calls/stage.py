@@ -227,13 +227,19 @@ class Stage:
             return False
 
         # The request of a child is listed under the script that has opened the file, or that has
-        # made the ticket which the child opens.
-        pids = (process.link.pid, event.description and event.description.opener_pid)
+        # made the ticket which the child opens. Those who wait on one description share a ticket.
+        pids = [process.link.pid, event.description and event.description.opener_pid]
+        if self.history.place is Place.LOCK and event.description:
+            pids += [it.link.pid for it in self.callers_on(event.description)]
         ticket = (f"/{self.directory}", event.call.verb == "open" and event.call.arguments[1])
         locks = self.cluster.ask("locks", process.host)
         own = [it for it in locks if it["pid"] in pids or (it["path"], it["ticket"]) == ticket]
         awaited = {it["path"] for it in own if not it["holds"]}
         return any(it["holds"] and it["path"] in awaited for it in locks)
+
+    def callers_on(self, description: Description) -> list[Process]:
+        busy = [it for it in self.processes.values() if it.pending]
+        return [it for it in busy if it.pending.description is description]
 
     def has_rival(self, own: Description | None) -> bool:
         rivals = [it for it in self.descriptions() if it.may_be_locked and it is not own]
