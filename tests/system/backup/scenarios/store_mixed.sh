@@ -36,5 +36,12 @@ relaunch
 soon is_ready h
 is_like disk/kept $nodes/kept/backup
 cron kept 'echo 4 >>log'
-restores kept
+if [ $kind = observer ]; then
+    # Nothing in those parts says that their files were removed on purpose.
+    fails_with 'from before the upgrade' backup restore kept whole
+    is_like disk/kept whole
+    restores kept@$(newest kept) disk/kept
+else
+    restores kept
+fi
 jq -e .whole_directory $nodes/kept/snapshots/latest/manifest
