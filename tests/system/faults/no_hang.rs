@@ -288,6 +288,7 @@ fn when_the_daemon_is_killed_every_change_fails_with_a_lost_connection() {
     if !can_mount() || !has_programs(&["flock", "fallocate", "ps"]) {
         return;
     }
+    let_former_holders_run();
     let mut cluster = Cluster::start(1);
     let workload = Workload::start(&cluster, &cluster.replicas[0].mount);
     let root = File::open(&cluster.replicas[0].mount).unwrap();
