@@ -39,15 +39,18 @@ holder 'exec 9<&-'
 soon holder touch h/d/closed
 
 : a daemon without a free descriptor takes no holder for another process
-limit=$(prlimit --pid "${pid[h]}" --nofile --output SOFT --noheadings)
-holder 'exec 9<h/d/state'
-prlimit --pid "${pid[h]}" --nofile=3:
-holder flock 9
-prlimit --pid "${pid[h]}" --nofile=$((limit)):
-keepfs unlock --break o/d/state >/dev/null
-sync h/d
-never holder touch h/d/new
-holder 'exec 9<&-'
+# A replica would lose its peers, and grant nothing.
+if [ $kind = observer ]; then
+    limit=$(prlimit --pid "${pid[h]}" --nofile --output SOFT --noheadings)
+    holder 'exec 9<h/d/state'
+    prlimit --pid "${pid[h]}" --nofile=3:
+    holder flock 9
+    prlimit --pid "${pid[h]}" --nofile=$((limit)):
+    keepfs unlock --break o/d/state >/dev/null
+    sync h/d
+    never holder touch h/d/new
+    holder 'exec 9<&-'
+fi
 
 : the pid of a locker that has exited can be used again
 holder 'exec 9<h/d/state; flock 9 & echo $! >h/d/pid; wait $!'
