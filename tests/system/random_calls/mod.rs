@@ -4,6 +4,7 @@
 use crate::support::seeds;
 use crate::system::restarts::run_on;
 
+const KINDS: [&str; 2] = ["observer", "replica"];
 /// How many seeds `tests/run --long` plays from the commit's seed on.
 const SEEDS_OF_COMMIT: u64 = 200;
 /// These write through a descriptor whose draft has an ended successor, which few seeds do.
@@ -12,8 +13,7 @@ const TELLING_SEEDS: &str = "1584 1807";
 const FAULTY_SEEDS_OF_COMMIT: u64 = 100;
 
 fn play(arguments: &str) {
-    let kinds = ["observer", "replica"];
-    run_on(&kinds, "../random_calls/scenario", &|| format!("CALLS='{arguments}'"));
+    run_on(&KINDS, "../random_calls/scenario", &|| format!("CALLS='{arguments}'"));
 }
 
 /// E6, L3, L4, M1, C1.
@@ -29,26 +29,43 @@ fn no_sequence_of_calls_stops_the_daemon_or_shows_a_private_file() {
     }
 }
 
-fn play_with_faults(fault: &str, fixed_seeds: &str) {
-    let play = |seeds: &str| {
-        let kinds = ["observer", "replica"];
-        run_on(&kinds, "../random_calls/faults", &|| format!("CALLS='{fault} {seeds}'"));
-    };
+fn play_with_faults(kinds: &[&str], fault: &str, seeds: &str) {
+    run_on(kinds, "../random_calls/faults", &|| format!("CALLS='{fault} {seeds}'"));
+}
 
-    play(fixed_seeds);
-    if seeds::is_long() || seeds::of_commit() != 1 {
-        play(&format!("--first {} --count {FAULTY_SEEDS_OF_COMMIT}", seeds::of_commit()));
-    }
+fn play_seeds_of_commit(kind: &str, fault: &str) {
+    let seeds = format!("--first {} --count {FAULTY_SEEDS_OF_COMMIT}", seeds::of_commit());
+    play_with_faults(&[kind], fault, &seeds);
 }
 
 /// K1, K2, F13. The further seeds restart within `install`, and before a producer is killed.
 #[test]
 fn restarts_at_random_requests_change_no_result() {
-    play_with_faults("restart", "--count 12 --also 29 31 37 63");
+    play_with_faults(&KINDS, "restart", "--count 12 --also 29 31 37 63");
 }
 
 /// K5, F2, F12, F15. The further seeds crash within a truncating `open`, and after one.
 #[test]
 fn a_crash_at_a_random_request_changes_no_file_in_silence() {
-    play_with_faults("crash", "--count 12 --also 19 29 65 71");
+    play_with_faults(&KINDS, "crash", "--count 12 --also 19 29 65 71");
+}
+
+#[test]
+fn further_restarts_of_an_observer() {
+    play_seeds_of_commit("observer", "restart");
+}
+
+#[test]
+fn further_restarts_of_a_replica() {
+    play_seeds_of_commit("replica", "restart");
+}
+
+#[test]
+fn further_crashes_of_an_observer() {
+    play_seeds_of_commit("observer", "crash");
+}
+
+#[test]
+fn further_crashes_of_a_replica() {
+    play_seeds_of_commit("replica", "crash");
 }

@@ -152,8 +152,17 @@ fn every_copy_that_is_ok_restores_alone() {
     if has_programs(&["restic"]) {
         let variables = || {
             let seed = seeds::of_commit();
-            seeds::sized(format!("SEEDS={seed} STEPS=1"), format!("SEEDS='{seed} 2 3' STEPS=5"))
+            format!("FIXED=1 SEEDS={seed} STEPS={}", seeds::sized(1, 5))
         };
+        run_on(&["replica"], "../backup/scenarios/random_copies", &variables);
+    }
+}
+
+/// B20, B23, B32
+#[test]
+fn every_copy_that_is_ok_restores_after_further_steps() {
+    if has_programs(&["restic"]) {
+        let variables = || "SEEDS='2 3' STEPS=5".to_owned();
         run_on(&["replica"], "../backup/scenarios/random_copies", &variables);
     }
 }

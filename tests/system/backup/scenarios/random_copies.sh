@@ -1,7 +1,7 @@
 # Fills disks, stops replicas, prunes, and changes `host`, `copies`, the members and who has the
-# bucket: first in a fixed order, and then $STEPS times for each of $SEEDS. Damage to one copy and a
-# backup follow each step. Then each copy that is `ok` must give all snapshots alone, to a recovery
-# and to stock restic. So must the bucket, unless the node's health says otherwise.
+# bucket: with $FIXED first in a fixed order, and then $STEPS times for each of $SEEDS. Damage to one
+# copy and a backup follow each step. Then each copy that is `ok` must give all snapshots alone, to a
+# recovery and to stock restic. So must the bucket, unless the node's health says otherwise.
 #
 # Four replicas keep two or three copies. Only `p` has the key of `vault`. At most one of the others
 # is full or stopped.
@@ -153,12 +153,14 @@ play() {
 
 for node in web vault; do back_up $node; backup key password $node >$node.password; done
 RANDOM=0
-play 'fill h' p flip each
-play prune $KEEPFS_BUCKET flip each
-play 'stop h' o halve each
-play 'copies 2' $KEEPFS_BUCKET rm each
-play replace p rm each
-play one_uploader q flip each
+if [ -n "${FIXED-}" ]; then
+    play 'fill h' p flip each
+    play prune $KEEPFS_BUCKET flip each
+    play 'stop h' o halve each
+    play 'copies 2' $KEEPFS_BUCKET rm each
+    play replace p rm each
+    play one_uploader q flip each
+fi
 
 steps=('fill '{h,o,q} 'stop '{h,o,q} heal prune prune prune 'host '{h,o,p} copies 'copies '{2,3}
     replace one_uploader)
