@@ -9,8 +9,10 @@ const KINDS: [&str; 2] = ["observer", "replica"];
 const SEEDS_OF_COMMIT: u64 = 200;
 /// These write through a descriptor whose draft has an ended successor, which few seeds do.
 const TELLING_SEEDS: &str = "1584 1807";
-/// The same as `SEEDS_OF_COMMIT`, for each kind of fault.
-const FAULTY_SEEDS_OF_COMMIT: u64 = 100;
+/// The same as `SEEDS_OF_COMMIT`, for the plans with a crash.
+const CRASH_SEEDS: u64 = 100;
+/// A plan has three restarts, and is also played without them.
+const RESTART_SEEDS: u64 = 40;
 
 fn play(arguments: &str) {
     run_on(&KINDS, "../random_calls/scenario", &|| format!("CALLS='{arguments}'"));
@@ -33,8 +35,8 @@ fn play_with_faults(kinds: &[&str], fault: &str, seeds: &str) {
     run_on(kinds, "../random_calls/faults", &|| format!("CALLS='{fault} {seeds}'"));
 }
 
-fn play_seeds_of_commit(kind: &str, fault: &str) {
-    let seeds = format!("--first {} --count {FAULTY_SEEDS_OF_COMMIT}", seeds::of_commit());
+fn play_seeds_of_commit(kind: &str, fault: &str, count: u64) {
+    let seeds = format!("--first {} --count {count}", seeds::of_commit());
     play_with_faults(&[kind], fault, &seeds);
 }
 
@@ -52,20 +54,20 @@ fn a_crash_at_a_random_request_changes_no_file_in_silence() {
 
 #[test]
 fn further_restarts_of_an_observer() {
-    play_seeds_of_commit("observer", "restart");
+    play_seeds_of_commit("observer", "restart", RESTART_SEEDS);
 }
 
 #[test]
 fn further_restarts_of_a_replica() {
-    play_seeds_of_commit("replica", "restart");
+    play_seeds_of_commit("replica", "restart", RESTART_SEEDS);
 }
 
 #[test]
 fn further_crashes_of_an_observer() {
-    play_seeds_of_commit("observer", "crash");
+    play_seeds_of_commit("observer", "crash", CRASH_SEEDS);
 }
 
 #[test]
 fn further_crashes_of_a_replica() {
-    play_seeds_of_commit("replica", "crash");
+    play_seeds_of_commit("replica", "crash", CRASH_SEEDS);
 }
