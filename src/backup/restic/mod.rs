@@ -106,7 +106,7 @@ const STREAM_PATH: &str = "/backup";
 /// backups share the host with its real workload.
 const ZSTD_LEVEL: i32 = 1;
 
-/// The [`Engine`] for restic repositories, built on `rustic_core` 0.13.
+/// The [`Engine`] for restic repositories, built on `rustic_core`.
 pub struct RusticEngine;
 
 impl Engine for RusticEngine {

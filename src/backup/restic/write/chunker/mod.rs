@@ -119,9 +119,9 @@ impl RabinChunker {
             .or_else(|| (bytes.len() == self.max_size).then_some(self.max_size))
     }
 
-    /// Searches the first window after the minimum size. For compatibility with `rustic_core`, the
-    /// initial window omits the last byte before the minimum size, so that byte affects no
-    /// fingerprint.
+    /// Searches the first window after the minimum size. The initial window omits the last byte
+    /// before the minimum size, so that byte affects no fingerprint. `rustic_core` includes it
+    /// since 0.14, but stored data was cut without it.
     fn scan_first_window(&self, bytes: &[u8]) -> Option<usize> {
         let (before, after) = bytes.split_at(self.min_size);
         let window = &before[before.len() - WINDOW..before.len() - 1];

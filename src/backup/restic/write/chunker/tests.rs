@@ -1,100 +1,12 @@
-//! Compares the chunker's boundaries with those of `rustic_core`.
+//! Pins the chunker's boundaries.
 
 use super::*;
 use crate::backup::file_id::FileId;
-use crate::backup::restic::{file_id, rustic};
-use bytes::Bytes;
-use parking_lot::Mutex;
-use rustic_core::repofile::{Metadata, Node, NodeType};
-use rustic_core::{
-    BackupOptions, BytesList, ConfigOptions, Credentials, FileType, Id, KeyOptions, ParentOptions,
-    ReadBackend, ReadSource, ReadSourceEntry, RusticResult, SnapshotOptions, WriteBackend,
-};
-use std::io::{Cursor, Read};
-use std::path::PathBuf;
-use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const MIN_SIZE: usize = 16 << 10;
 const AVERAGE_SIZE: usize = 32 << 10;
 const MAX_SIZE: usize = 128 << 10;
-
-/// An in-memory repository backend.
-#[derive(Debug, Default)]
-struct MemoryBackend(Mutex<Vec<(FileType, Id, Bytes)>>);
-
-impl ReadBackend for MemoryBackend {
-    fn location(&self) -> String {
-        "memory".into()
-    }
-
-    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let files = self.0.lock();
-        let files = files.iter().filter(|(of, ..)| *of == kind);
-        Ok(files.map(|(_, id, content)| (*id, content.len() as u32)).collect())
-    }
-
-    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        let files = self.0.lock();
-        let is_match = |file: &&(FileType, Id, Bytes)| file.0 == kind && file.1 == *id;
-        Ok(files.iter().find(is_match).unwrap().2.clone())
-    }
-
-    fn read_partial(
-        &self,
-        kind: FileType,
-        id: &Id,
-        _cacheable: bool,
-        offset: u32,
-        length: u32,
-    ) -> RusticResult<Bytes> {
-        let start = offset as usize;
-        Ok(self.read_full(kind, id)?.slice(start..start + length as usize))
-    }
-
-    fn warmup_path(&self, _kind: FileType, _id: &Id) -> String {
-        String::new()
-    }
-}
-
-impl WriteBackend for MemoryBackend {
-    fn write_bytes(
-        &self,
-        kind: FileType,
-        id: &Id,
-        _cacheable: bool,
-        content: BytesList,
-    ) -> RusticResult<()> {
-        self.0.lock().push((kind, *id, content.slice().concat().into()));
-        Ok(())
-    }
-
-    fn remove(&self, _kind: FileType, _id: &Id, _cacheable: bool) -> RusticResult<()> {
-        unreachable!("the test removes no files")
-    }
-}
-
-/// A backup source with the files `/0`, `/1` and so on.
-struct MemorySource(Vec<Vec<u8>>);
-
-impl ReadSource for MemorySource {
-    type Open = Box<dyn Read + Send>;
-    type Iter = std::vec::IntoIter<RusticResult<ReadSourceEntry<Self::Open>>>;
-
-    fn size(&self) -> RusticResult<Option<u64>> {
-        Ok(None)
-    }
-
-    fn entries(&self) -> Self::Iter {
-        let entry = |(number, content): (usize, &Vec<u8>)| {
-            let name = number.to_string();
-            let node = Node::new_node(name.as_ref(), NodeType::File, Metadata::default());
-            let open: Self::Open = Box::new(Cursor::new(content.clone()));
-            Ok(ReadSourceEntry { path: PathBuf::from("/").join(name), node, open: Some(open) })
-        };
-        self.0.iter().enumerate().map(entry).collect::<Vec<_>>().into_iter()
-    }
-}
 
 /// Returns the pseudo-random value at position `number` of the sequence for `seed`.
 fn mix(seed: u64, number: u64) -> u64 {
@@ -145,39 +57,26 @@ fn chunk_ids(chunker: &RabinChunker, content: &[u8], seed: u64) -> Vec<FileId> {
     blobs
 }
 
+/// Stored data deduplicates only while its boundaries stay. The expected values are those that
+/// `rustic_core` 0.13 gives for the same files.
 #[test]
-fn boundaries_match_rustic_core() {
-    let mut config = ConfigOptions::default();
-    config.set_chunk_min_size = Some(format!("{MIN_SIZE}B").parse().unwrap());
-    config.set_chunk_size = Some(format!("{AVERAGE_SIZE}B").parse().unwrap());
-    config.set_chunk_max_size = Some(format!("{MAX_SIZE}B").parse().unwrap());
-    // Each run gets a new random polynomial.
-    let repository = rustic(Arc::new(MemoryBackend::default()))
-        .unwrap()
-        .init(&Credentials::password("any"), &KeyOptions::default(), &config)
-        .unwrap();
-    let chunker = RabinChunker::from_config(repository.config()).unwrap();
-    assert_eq!((chunker.min_size(), chunker.max_size()), (MIN_SIZE, MAX_SIZE));
-    let files = MemorySource((0..60).map(content).collect());
-    let options =
-        BackupOptions::default().parent_opts(ParentOptions::default().force(true)).no_scan(true);
-    let repository = repository.to_indexed_ids().unwrap();
-    let snapshot = SnapshotOptions::default().to_snapshot().unwrap();
-    let snapshot = repository.archive(&options, &files, snapshot, &[PathBuf::from("/")]).unwrap();
-    let repository = repository.drop_index().to_indexed().unwrap();
-    let (mut blobs, mut largest) = (0, 0);
-    for (number, content) in files.0.iter().enumerate() {
-        let path = format!("/{number}");
-        let node = repository.node_from_snapshot_and_path(&snapshot, &path).unwrap();
-        let theirs: Vec<FileId> = node.content.iter().flatten().map(|id| file_id(id)).collect();
-        let polynomial = &repository.config().chunker_polynomial;
-        let ours = chunk_ids(&chunker, content, number as u64);
-        assert_eq!(ours, theirs, "file {number}, polynomial {polynomial}");
-        blobs += ours.len();
-        largest = largest.max(content.len() / ours.len().max(1));
+fn boundaries_are_those_of_stored_data() {
+    // The polynomial, the number of chunks, and the hash of their ids in hexadecimal.
+    let cases = [
+        (0x003D_A335_8B4D_C173, 675, 0x976F_A3FB_AC11_14D2),
+        (0x0024_8273_4CAC_CA49, 664, 0xA15C_FC3E_9307_48B7),
+        (0x0037_9E1F_8576_E839, 670, 0x7865_2BC0_9515_FB07),
+    ];
+    let files: Vec<Vec<u8>> = (0..60).map(content).collect();
+
+    for (polynomial, count, digest) in cases {
+        let chunker = RabinChunker::new(polynomial, [MIN_SIZE, AVERAGE_SIZE, MAX_SIZE]).unwrap();
+        let chunks = files.iter().zip(0..).flat_map(|(file, seed)| chunk_ids(&chunker, file, seed));
+        let ids: Vec<String> = chunks.map(|id| id.to_string()).collect();
+
+        assert_eq!(ids.len(), count, "{polynomial:x}");
+        assert_eq!(xxh3_64_with_seed(ids.concat().as_bytes(), 0), digest, "{polynomial:x}");
     }
-    assert!(blobs > 300, "only {blobs} blobs, too few for a meaningful test");
-    assert!(largest > MAX_SIZE / 2, "no file reached the maximum chunk size");
 }
 
 #[test]
