@@ -219,11 +219,13 @@ pub(crate) fn destination(path: &Path, read_link: impl Fn(&Path) -> Option<PathB
     at.components().collect()
 }
 
-/// For a directory of which this host sees only parts, returns their paths, separated by NUL.
-pub(crate) fn subtrees_below(directory: &Path) -> Option<String> {
+/// For a directory of which this host sees only parts, returns their paths.
+pub(crate) fn subtrees_below(directory: &Path) -> Option<Vec<PathBuf>> {
     let mut value = vec![0; XATTR_BYTES_MAX];
     let length = rustix::fs::getxattr(directory, c"user.keepfs.subtrees", &mut value[..]).ok()?;
-    Some(String::from_utf8_lossy(&value[..length]).into_owned())
+
+    let tops = String::from_utf8_lossy(&value[..length]);
+    Some(tops.split('\0').map(|top| directory.join(top)).collect())
 }
 
 /// Fails if a path that is missing from a mount may exist outside the subtrees of this host.
@@ -232,9 +234,8 @@ pub(crate) fn check_in_sight(missing: &Path) -> io::Result<()> {
     let existing = missing.ancestors().find(|it| it.exists()).filter(|it| *it != missing);
     let Some(directory) = existing else { return Ok(()) };
 
-    let Some(subtrees) = subtrees_below(directory) else { return Ok(()) };
-    let mut tops = subtrees.split('\0').map(|top| directory.join(top));
-    match tops.any(|top| missing.starts_with(&top) || top.starts_with(missing)) {
+    let Some(tops) = subtrees_below(directory) else { return Ok(()) };
+    match tops.iter().any(|top| missing.starts_with(top) || top.starts_with(missing)) {
         true => Ok(()),
         false => Err(io::Error::other(OUT_OF_SIGHT)),
     }

@@ -133,6 +133,6 @@ impl WatcherAccess for MountedWatchers {
 
     fn has_all_of(&self, path: &Path) -> bool {
         let subtrees = find_mount::subtrees_below(&self.root);
-        subtrees.is_none_or(|it| it.split('\0').any(|top| path.starts_with(self.root.join(top))))
+        subtrees.is_none_or(|tops| tops.iter().any(|top| path.starts_with(top)))
     }
 }

@@ -63,7 +63,7 @@ impl Rollout {
             (Version::Current, "failed"),
             (Version::Behind, "did not apply the current version in time"),
             (Version::Ended, "ended without a success"),
-            (Version::Unknown, "cannot be checked by this user, who may not read all their files"),
+            (Version::Unknown, "cannot be checked: this user or host may not read all their files"),
         ];
 
         let mut faults = Vec::new();
