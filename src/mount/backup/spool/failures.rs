@@ -152,7 +152,7 @@ impl Judge<'_, '_> {
                 Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
                 Source::Nowhere if !file.mark.has_failed => {
                     let path = path_of(self.items, position);
-                    ((self.stored)()?.unmarked(&path, &attributes)?, &mut abandoned)
+                    ((self.stored)()?.good_unmarked(&path, &attributes)?, &mut abandoned)
                 }
                 _ => continue,
             };

@@ -22,8 +22,8 @@ pub(super) struct StoredFiles {
     store: Arc<dyn SnapshotStore>,
     /// Newest first. The last good one is among them.
     snapshots: Vec<(Snapshot, SnapshotSummary)>,
-    /// The paths that the last good one has as failed work has left them, once they are read.
-    cut: OnceCell<HashSet<String>>,
+    /// For each of them, the paths that it has as failed work has left them, once they are read.
+    cut: Vec<OnceCell<HashSet<String>>>,
 }
 
 /// A file in a snapshot.
@@ -49,20 +49,28 @@ impl StoredFiles {
             snapshots.extend(newest_first.find(|(_, it)| it.is_complete));
         }
 
-        StoredFiles { store: Arc::clone(store), snapshots, cut: OnceCell::new() }
+        let cut = vec![OnceCell::new(); snapshots.len()];
+        StoredFiles { store: Arc::clone(store), snapshots, cut }
     }
 
     /// Returns the version of `path` in the last good snapshot, unless failed work has written it.
     pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        let good = self.snapshots.iter().find(|(_, it)| it.is_complete);
-        let Some((snapshot, summary)) = good else { return Ok(None) };
+        let good = self.snapshots.iter().position(|(_, it)| it.is_complete);
+        good.map_or(Ok(None), |position| self.good_version_at(position, path))
+    }
+
+    /// Returns the version of `path` in one of the snapshots, unless failed work has written it.
+    fn good_version_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
+        let Some((snapshot, summary)) = self.snapshots.get(position) else { return Ok(None) };
         let Some(version) = self.version_at(snapshot, path)? else { return Ok(None) };
 
-        if self.cut.get().is_none() {
-            let cut = summary.aside.map(|aside| self.cut_files(snapshot, &aside)).transpose()?;
-            self.cut.get_or_init(|| cut.unwrap_or_default());
+        let cut = &self.cut[position];
+        if cut.get().is_none() {
+            let paths = summary.aside.map(|aside| self.cut_files(snapshot, &aside)).transpose()?;
+            cut.get_or_init(|| paths.unwrap_or_default());
         }
-        let is_cut = self.cut.get().is_some_and(|it| it.contains(&*String::from_utf8_lossy(path)));
+
+        let is_cut = cut.get().is_some_and(|it| it.contains(&*String::from_utf8_lossy(path)));
         Ok((!is_cut).then_some(version))
     }
 
@@ -88,6 +96,12 @@ impl StoredFiles {
         let Some((snapshot, _)) = self.snapshots.first() else { return Ok(None) };
         let version = self.version_at(snapshot, path)?;
 
+        Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
+    }
+
+    /// Like [`Self::unmarked`], but leaves out a version that failed work has written.
+    pub fn good_unmarked(&self, path: &[u8], file: &Attributes) -> io::Result<Option<FileVersion>> {
+        let version = self.good_version_at(0, path)?;
         Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
     }
 
