@@ -31,6 +31,8 @@ pub(crate) enum Point {
     SnapshotRecorded,
     /// The snapshot is complete, and the run's result is not recorded.
     RunStored,
+    /// The snapshot of a `backup` directory is complete, and its files have no marks yet.
+    DirectoryStored,
     /// The next object is about to be copied to the bucket, or deleted from it.
     BucketStep,
     /// A recovery knows what its sources have, and has copied nothing.

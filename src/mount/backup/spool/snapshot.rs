@@ -26,6 +26,7 @@ use crate::mount::backup::node_name;
 use crate::mount::kernel::errno;
 use crate::procfs::processes;
 use crate::tree::{DataMark, FileVersion, Ino, Kind, SessionId, StoredData, Tree};
+use crate::util::test_points::Point;
 use crossbeam_channel::unbounded;
 use foldhash::HashSet;
 use rustix::io::Errno;
@@ -171,6 +172,7 @@ impl SpooledBackups {
             }
         };
         lacking.clear();
+        Point::DirectoryStored.reach();
 
         self.name_new_data(&mut moment, &owners, &names)?;
         let marked =
