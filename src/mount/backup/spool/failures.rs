@@ -148,6 +148,7 @@ impl Judge<'_, '_> {
         for position in 0..self.items.len() {
             let attributes = self.items[position].attributes;
             let Some(file) = &self.items[position].file else { continue };
+            let is_nowhere = matches!(file.source, Source::Nowhere);
             let (unmarked, concerned) = match file.source {
                 Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
                 Source::Nowhere if !file.mark.has_failed => {
@@ -158,6 +159,9 @@ impl Judge<'_, '_> {
             };
             if unmarked.is_none() && !file.mark.has_failed {
                 concerned.add(self.items, position);
+            }
+            if unmarked.is_none() && is_nowhere {
+                self.set_failed(position, true)?;
             }
 
             let file = self.items[position].file.as_mut().expect("it is a file");

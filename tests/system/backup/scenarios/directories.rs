@@ -161,6 +161,12 @@ fn no_part_of_an_interrupted_script_under_store_is_good() {
 
 /// B63
 #[test]
+fn a_file_without_its_mark_is_as_good_as_the_work_that_wrote_it() {
+    run_on(&["observer"], "../backup/scenarios/unmarked_files", &String::new);
+}
+
+/// B63
+#[test]
 fn a_run_in_a_new_directory_is_not_taken_for_the_last() {
     run("observer", "store_remade");
 }
