@@ -162,7 +162,9 @@ fn no_part_of_an_interrupted_script_under_store_is_good() {
 /// B63
 #[test]
 fn a_file_without_its_mark_is_as_good_as_the_work_that_wrote_it() {
-    run_on(&["observer"], "../backup/scenarios/unmarked_files", &String::new);
+    for ending in ["success", "failure", "none"] {
+        run_on(&["observer"], "../backup/scenarios/unmarked_files", &|| format!("ENDING={ending}"));
+    }
 }
 
 /// B63

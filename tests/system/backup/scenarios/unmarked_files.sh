@@ -1,32 +1,31 @@
-# A host dies before the files of its script have their marks. The next host keeps a file of work
-# that has succeeded, and has the last good version in place of any other.
+# A host dies before the file of its script has its mark. The next host keeps the file if the script
+# has succeeded, and otherwise has its last good version. $ENDING says how far the script has come.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories succeeded failed unstored
+directories n
 flag=--replace
-for name in succeeded failed unstored; do store $name 'echo old >db' 2>/dev/null; done
+store n 'echo old >db' 2>/dev/null
 
-# Has `o` add a file to node $1, once the lock of `h` is gone.
-take_over() {
-    local before=$(count $1)
-    soon queued /backup/node/$1 0
+case $ENDING in
+success) crash_at DirectoryStored begin n 'echo new >db' ;;
+failure) crash_at DirectoryStored begin n 'echo cut >db; exit 1' ;;
+none) begin n "echo cut >db; touch $work/written; $until_go"; soon test -e written; crash ;;
+esac
 
-    echo 1 >$nodes/$1/backup/other
-    echo >$nodes/$1/commit
-    soon not prints $before count $1
-}
+soon queued /backup/node/n 0
+before=$(count n)
+echo 1 >$nodes/n/backup/other
+echo >$nodes/n/commit
+soon not prints $before count n
 
-crash_at DirectoryStored begin succeeded 'echo new >db'
-take_over succeeded
-equal "$(restored succeeded)" 'db:new other:1'
-soon has_health ok succeeded
-
-start
-begin unstored "echo cut >db; touch $work/written; $until_go"
-soon test -e written
-crash_at DirectoryStored begin failed 'echo cut >db; exit 1'
-for name in failed unstored; do
-    take_over $name
-    equal "$(restored $name)" 'db:old other:1'
+if [ $ENDING = success ]; then
+    equal "$(restored n)" 'db:new other:1'
+    soon has_health ok n
+else
+    equal "$(restored n)" 'db:old other:1'
     grep -q 'db is its last good version' restore.out
-    soon has_health failed $name
-done
+    soon has_health failed n
+fi
+
+on=o store n 'echo again >db' 2>/dev/null
+equal "$(restored n)" db:again
+soon has_health ok n
