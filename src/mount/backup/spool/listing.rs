@@ -67,28 +67,30 @@ pub(super) fn prepare(
 ) -> Prepared {
     let mut prepared = Prepared::default();
     let mut aside = Vec::new();
-    // The attributes that the first name of a hard-linked file has got, unless it is left out.
+    // What the first name of a hard-linked file has got: its attributes, unless it is left out, and
+    // its remark. Each name needs the remark, because cut files are looked up by their paths.
     let mut linked = HashMap::default();
     prepared.listing.entries.reserve(items.len());
 
     for position in 0..items.len() {
         let Item { depth, name, attributes, ref mut file, .. } = items[position];
-        let mut listed = linked.get(&attributes.ino).copied().unwrap_or(Some(attributes));
+        let first_name = linked.get(&attributes.ino).copied();
+        let (mut listed, mut remark) = first_name.unwrap_or((Some(attributes), None));
         let mut data = None;
 
         if let Some(file) = file {
             let present = present_version(tree, &attributes, file, position, lacking);
-            let Choice { shown, other, remark } =
-                choose(present, &file.mark, lacking, shows_failure);
+            let choice = choose(present, &file.mark, lacking, shows_failure);
 
-            listed = shown.as_ref().map(|it| it.attributes(attributes));
-            data = shown.map(|version| prepared.add(version));
-            aside.extend(other);
-            linked.extend((attributes.links > 1).then_some((attributes.ino, listed)));
-
-            let path = || String::from_utf8_lossy(&path_of(items, position)).into_owned();
-            prepared.listing.remarks.extend(remark.map(|kind| Remark { path: path(), kind }));
+            listed = choice.shown.as_ref().map(|it| it.attributes(attributes));
+            data = choice.shown.map(|version| prepared.add(version));
+            remark = choice.remark;
+            aside.extend(choice.other);
+            linked.extend((attributes.links > 1).then_some((attributes.ino, (listed, remark))));
         }
+
+        let path = || String::from_utf8_lossy(&path_of(items, position)).into_owned();
+        prepared.listing.remarks.extend(remark.map(|kind| Remark { path: path(), kind }));
         prepared.listing.entries.extend(listed.map(|it| entry(tree, depth, name, &it, data)));
     }
 

@@ -56,8 +56,7 @@ check_restore() {
     local file
     for file in $(cd back; find . -type f -printf '%P\n'); do
         ! cmp -s {$1.good,back}/$file || continue
-        # It names a file with hard links once.
-        [[ $1 != [a-d] ]] && grep -qFf <(find back -samefile back/$file -printf '%P\n') restore.out &&
+        [[ $1 != [a-d] ]] && grep -qF $file restore.out &&
             grep -q "^$(md5sum <back/$file | cut -c -32)" $1.versions ||
             wrong $1 "restores another $file: $(<restore.out)"
     done

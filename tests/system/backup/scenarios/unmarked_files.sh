@@ -3,16 +3,18 @@
 . "$here/../backup/scenarios/stored_scripts.sh"
 directories n
 flag=--replace
-store n 'echo old >db' 2>/dev/null
+store n 'echo old >db; ln db a' 2>/dev/null
 
 case $ENDING in
-success) crash_at DirectoryStored begin n 'echo new >db' ;;
-failure) crash_at DirectoryStored begin n 'echo cut >db; exit 1' ;;
-none) begin n "echo cut >db; touch $work/written; $until_go"; soon test -e written; crash ;;
+success) crash_at DirectoryStored begin n 'echo new >db; ln db a' ;;
+failure) crash_at DirectoryStored begin n 'echo cut >db; ln db a; exit 1' ;;
+none) begin n "echo cut >db; ln db a; touch $work/written; $until_go"; soon test -e written; crash ;;
 esac
 
 soon queued /backup/node/n 0
 before=$(count n)
+# Only the second name of the file remains.
+rm $nodes/n/backup/a
 echo 1 >$nodes/n/backup/other
 echo >$nodes/n/commit
 soon not prints $before count n
