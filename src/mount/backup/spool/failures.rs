@@ -1,13 +1,13 @@
 //! Works out which files a failure concerns, and gives them their stand-ins.
 
-use super::items::{Item, Source, path_of};
+use super::items::{Item, Source, names_of, path_of};
 use super::state::Changes;
 use super::stored::StoredFiles;
 use super::verdict::Verdict;
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{NewFailure, Work};
 use crate::cluster::health::paths::public_name;
-use crate::tree::{FileVersion, Ino, StoredData, Time, Tree};
+use crate::tree::{DataMark, FileVersion, Ino, StoredData, Time, Tree};
 use foldhash::HashSet;
 use std::collections::BTreeSet;
 use std::io;
@@ -63,7 +63,8 @@ impl Judge<'_, '_> {
                     self.set_failed(position, !is_finished)?;
                 }
             } else if is_changed {
-                self.work.written.push(NameHash::of(&path_of(self.items, position)));
+                let paths = names_of(self.items, position).map(|it| path_of(self.items, it));
+                self.work.written.extend(paths.map(|path| NameHash::of(&path)));
                 self.set_failed(position, false)?;
             } else if was_stopped && !self.is_in_good_snapshot(position)? {
                 stopped.add(self.items, position);
@@ -119,24 +120,33 @@ impl Judge<'_, '_> {
     }
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
-        let path = path_of(self.items, position);
-        let Item { depth, attributes, file: Some(file), .. } = &mut self.items[position] else {
+        let Some(mark) = self.items[position].file.as_ref().map(|it| it.mark) else {
             return Ok(());
         };
-        let mark = &mut file.mark;
-
-        // A user must not get another's file by putting a cut one at its path, in a directory
-        // of the same name as the one that has protected it.
-        let is_own = |it: &FileVersion| *depth == 0 || [0, it.uid].contains(&attributes.uid);
-        let last_good = || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own));
-
-        mark.stand_in = match mark.stand_in {
+        let stand_in = match mark.stand_in {
             _ if !has_failed => None,
-            None => last_good()?.or(mark.stored.filter(|_| !mark.has_failed)),
+            None => self.last_good(position)?.or(mark.stored.filter(|_| !mark.has_failed)),
             earlier => earlier,
         };
-        mark.has_failed = has_failed;
+
+        let file = self.items[position].file.as_mut().expect("it is a file");
+        file.mark = DataMark { stand_in, has_failed, ..mark };
         Ok(())
+    }
+
+    /// Returns the last good version under the first of a file's names that has one.
+    fn last_good(&self, position: usize) -> io::Result<Option<FileVersion>> {
+        for name in names_of(self.items, position) {
+            let Item { depth, attributes, .. } = &self.items[name];
+            let good = (self.stored)()?.last_good(&path_of(self.items, name))?;
+
+            // A user must not get another's file by putting a cut one at its path, in a directory
+            // of the same name as the one that has protected it.
+            if good.is_some_and(|it| *depth == 0 || [0, it.uid].contains(&attributes.uid)) {
+                return Ok(good);
+            }
+        }
+        Ok(None)
     }
 
     /// Judges the files whose data this mount cannot get. Each is reported once. `lost` is the

@@ -5,7 +5,7 @@ use super::files::SpoolFile;
 use super::frozen::FrozenFile;
 use super::local::{Holds, Whereabouts};
 use crate::tree::{Attributes, DataMark, Ino, Kind, StoredData, Tree};
-use foldhash::HashSet;
+use foldhash::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// One name in or below the directory.
@@ -14,6 +14,8 @@ pub(super) struct Item<'a> {
     pub name: &'a [u8],
     /// The position of its directory among the items.
     parent: Option<usize>,
+    /// The position of the next hard link to the same file.
+    next_link: Option<usize>,
     pub attributes: Attributes,
     /// Set for the first name of a regular file.
     pub file: Option<Box<FileItem>>,
@@ -56,8 +58,8 @@ impl SpooledBackups {
             entries.into_iter().map(move |(name, ino)| (name, ino, depth, parent))
         };
         let mut pending = Vec::from_iter(list(directory, 0, None));
-        let mut items = Vec::with_capacity(pending.len());
-        let mut linked = HashSet::default();
+        let mut items: Vec<Item<'a>> = Vec::with_capacity(pending.len());
+        let mut last_links = HashMap::default();
 
         while let Some((name, ino, depth, parent)) = pending.pop() {
             let attributes = tree.attributes(ino).filter(|it| it.kind != Kind::Socket);
@@ -66,9 +68,15 @@ impl SpooledBackups {
                 pending.extend(list(ino, depth + 1, Some(items.len())));
             }
 
-            let is_first = attributes.is_file() && (attributes.links == 1 || linked.insert(ino));
+            let is_linked = attributes.is_file() && attributes.links > 1;
+            let previous = is_linked.then(|| last_links.insert(ino, items.len())).flatten();
+            if let Some(previous) = previous {
+                items[previous].next_link = Some(items.len());
+            }
+
+            let is_first = attributes.is_file() && previous.is_none();
             let file = is_first.then(|| Box::new(self.file_item(tree, &attributes, lacking)));
-            items.push(Item { depth, name, parent, attributes, file });
+            items.push(Item { depth, name, parent, next_link: None, attributes, file });
         }
         items
     }
@@ -109,4 +117,9 @@ pub(super) fn path_of(items: &[Item<'_>], position: usize) -> Vec<u8> {
 
     names.reverse();
     names.join(&b'/')
+}
+
+/// Returns the positions of all names of the file whose first name is at `position`.
+pub(super) fn names_of(items: &[Item<'_>], position: usize) -> impl Iterator<Item = usize> {
+    std::iter::successors(Some(position), |it| items[*it].next_link)
 }

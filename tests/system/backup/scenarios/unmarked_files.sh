@@ -28,6 +28,12 @@ else
     soon has_health failed n
 fi
 
-on=o store n 'echo again >db' 2>/dev/null
-equal "$(restored n)" db:again
+on=o store n 'echo again >db; ln db a' 2>/dev/null
+equal "$(restored n)" 'a:again db:again'
 soon has_health ok n
+
+# Each name of a cut file can have its last good version.
+flag=--add
+on=o exits_with 1 store n 'echo cut >0; ln -f 0 db; exit 1' 2>/dev/null
+on=o store n 'echo 1 >other' 2>/dev/null
+equal "$(backup restore n:/db -)" again
