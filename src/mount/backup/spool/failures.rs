@@ -134,19 +134,25 @@ impl Judge<'_, '_> {
         Ok(())
     }
 
-    /// Returns the last good version under the first of a file's names that has one.
+    /// Returns the last good version at a file's paths. All its names show the stand-in, so they
+    /// must agree: no name may get data that it never had.
     fn last_good(&self, position: usize) -> io::Result<Option<FileVersion>> {
-        for name in names_of(self.items, position) {
-            let Item { depth, attributes, .. } = &self.items[name];
-            let good = (self.stored)()?.last_good(&path_of(self.items, name))?;
-
-            // A user must not get another's file by putting a cut one at its path, in a directory
-            // of the same name as the one that has protected it.
-            if good.is_some_and(|it| *depth == 0 || [0, it.uid].contains(&attributes.uid)) {
-                return Ok(good);
+        let version = self.last_good_at(position)?;
+        for name in names_of(self.items, position).skip(1) {
+            if self.last_good_at(name)? != version {
+                return Ok(None);
             }
         }
-        Ok(None)
+        Ok(version)
+    }
+
+    fn last_good_at(&self, position: usize) -> io::Result<Option<FileVersion>> {
+        let Item { depth, attributes, .. } = &self.items[position];
+        let good = (self.stored)()?.last_good(&path_of(self.items, position))?;
+
+        // A user must not get another's file by putting a cut one at its path, in a directory
+        // of the same name as the one that has protected it.
+        Ok(good.filter(|it| *depth == 0 || [0, it.uid].contains(&attributes.uid)))
     }
 
     /// Judges the files whose data this mount cannot get. Each is reported once. `lost` is the
