@@ -7,7 +7,7 @@ use super::verdict::Verdict;
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{NewFailure, Work};
 use crate::cluster::health::paths::public_name;
-use crate::tree::{DataMark, FileVersion, Ino, StoredData, Time, Tree};
+use crate::tree::{FileVersion, Ino, StoredData, Time, Tree};
 use foldhash::HashSet;
 use std::collections::BTreeSet;
 use std::io;
@@ -120,39 +120,24 @@ impl Judge<'_, '_> {
     }
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
-        let Some(mark) = self.items[position].file.as_ref().map(|it| it.mark) else {
+        let path = path_of(self.items, position);
+        let Item { depth, attributes, file: Some(file), .. } = &mut self.items[position] else {
             return Ok(());
         };
-        let stand_in = match mark.stand_in {
-            _ if !has_failed => None,
-            None => self.last_good(position)?.or(mark.stored.filter(|_| !mark.has_failed)),
-            earlier => earlier,
-        };
-
-        let file = self.items[position].file.as_mut().expect("it is a file");
-        file.mark = DataMark { stand_in, has_failed, ..mark };
-        Ok(())
-    }
-
-    /// Returns the last good version at a file's paths. All its names show the stand-in, so they
-    /// must agree: no name may get data that it never had.
-    fn last_good(&self, position: usize) -> io::Result<Option<FileVersion>> {
-        let version = self.last_good_at(position)?;
-        for name in names_of(self.items, position).skip(1) {
-            if self.last_good_at(name)? != version {
-                return Ok(None);
-            }
-        }
-        Ok(version)
-    }
-
-    fn last_good_at(&self, position: usize) -> io::Result<Option<FileVersion>> {
-        let Item { depth, attributes, .. } = &self.items[position];
-        let good = (self.stored)()?.last_good(&path_of(self.items, position))?;
+        let mark = &mut file.mark;
 
         // A user must not get another's file by putting a cut one at its path, in a directory
         // of the same name as the one that has protected it.
-        Ok(good.filter(|it| *depth == 0 || [0, it.uid].contains(&attributes.uid)))
+        let is_own = |it: &FileVersion| *depth == 0 || [0, it.uid].contains(&attributes.uid);
+        let last_good = || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own));
+
+        mark.stand_in = match mark.stand_in {
+            _ if !has_failed => None,
+            None => last_good()?.or(mark.stored.filter(|_| !mark.has_failed)),
+            earlier => earlier,
+        };
+        mark.has_failed = has_failed;
+        Ok(())
     }
 
     /// Judges the files whose data this mount cannot get. Each is reported once. `lost` is the

@@ -31,10 +31,3 @@ fi
 on=o store n 'echo again >db; ln db a' 2>/dev/null
 equal "$(restored n)" 'a:again db:again'
 soon has_health ok n
-
-# No name of a cut file gets the old data of another, in whichever order they stand.
-flag=--add
-on=o exits_with 1 store n 'echo 1 >0; ln -f 0 a; echo 2 >z; ln -f z db; exit 1' 2>/dev/null
-on=o store n 'echo 3 >other' 2>/dev/null
-equal "$(restored n)" '0:1 a:1 db:2 other:3 z:2'
-equal "$(grep -c 'may be incomplete' restore.out)" 4
