@@ -61,6 +61,10 @@ impl Channel {
         let mut response = Vec::new();
         loop {
             let frame = self.receive()?;
+            // A server may also reset the stream of a call that it has answered.
+            if frame.stream == id && frame.kind == kind::RESET {
+                return Err(io::Error::other(format!("{method} was reset")));
+            }
             if frame.stream == id && frame.kind == kind::DATA {
                 response.extend(frame.payload);
             }
@@ -100,7 +104,7 @@ impl Channel {
         self.stream.read_exact(&mut payload)?;
         let (kind, flags) = (header[3], header[4]);
         match kind {
-            kind::RESET | kind::GO_AWAY => return Err(ErrorKind::ConnectionReset.into()),
+            kind::GO_AWAY => return Err(ErrorKind::ConnectionReset.into()),
             kind::SETTINGS if flags & ACKNOWLEDGED == 0 => self.acknowledge(kind, &[])?,
             kind::PING if flags & ACKNOWLEDGED == 0 => self.acknowledge(kind, &payload)?,
             _ => {}
