@@ -53,6 +53,9 @@ class Replica:
         self.process.terminate()
         self.process.wait()
 
+        # A daemon that runs as root leaves its mount point immutable.
+        subprocess.run(["chattr", "-i", self.mount], stderr=subprocess.DEVNULL)
+
     def status(self) -> dict:
         return json.loads((self.mount / ".keepfs/status.json").read_text())
 
