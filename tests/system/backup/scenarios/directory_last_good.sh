@@ -24,8 +24,9 @@ for name in forgotten beside; do
     cron $name 'dump 400 >sound; broken >cut'
     backup forget $name@$(newest $name) >/dev/null
 done
-backup run beside >/dev/null
+# Names have only the second, so the task's snapshot could sort before this one.
 forgotten=$(ls $nodes/beside/snapshots | grep ^2 | sed -n 2p)
+backup run beside >/dev/null
 
 for n in 2 3 4; do
     set_clock $n 3
