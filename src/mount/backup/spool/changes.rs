@@ -35,7 +35,6 @@ struct Effect {
     names: isize,
     /// The inode that loses a name, with that name and the inode's time.
     unlinked: Option<(Ino, NameHash, Time)>,
-    renamed: Option<Ino>,
     /// The inode whose attributes change, and whether it gets a time of the caller's choice.
     changed: Option<(Ino, bool)>,
 }
@@ -184,10 +183,9 @@ impl Effect {
                 ..adding
             },
             Command::Link { ino, .. } => Effect { changed: Some((*ino, false)), ..adding },
-            Command::Rename { from, name, to, new_name, how } => {
-                let renamed = tree.lookup(*from, name).ok();
+            Command::Rename { to, new_name, how, .. } => {
                 let unlinked = unlinked(to, new_name).filter(|_| *how != RenameMode::Exchange);
-                Effect { names: -isize::from(unlinked.is_some()), unlinked, renamed, ..adding }
+                Effect { names: -isize::from(unlinked.is_some()), unlinked, ..adding }
             }
             Command::Unlink { parent, name } | Command::RemoveDirectory { parent, name } => {
                 Effect { names: -1, unlinked: unlinked(parent, name), ..Effect::default() }
@@ -231,7 +229,6 @@ impl SpoolOperation {
         changes.has_any = true;
         changes.has_file |= effect.adds_file;
 
-        changes.renamed.extend(effect.renamed);
         changes.removed.extend(removed.map(|(ino, name, mtime)| (ino, (name, mtime))));
         if let Some((ino, true)) = effect.changed {
             changes.opened.entry(ino).and_modify(|it| it.has_own_time = true);

@@ -1,13 +1,13 @@
 //! Works out which files a failure concerns, and gives them their stand-ins.
 
-use super::items::{Item, Source, names_of, path_of};
+use super::items::{Item, Source, names_of, path_of, paths_of};
 use super::state::Changes;
 use super::stored::StoredFiles;
 use super::verdict::Verdict;
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{NewFailure, Work};
 use crate::cluster::health::paths::public_name;
-use crate::tree::{FileVersion, Ino, StoredData, Time, Tree};
+use crate::tree::{DataMark, FileVersion, Ino, StoredData, Time, Tree};
 use foldhash::HashSet;
 use std::collections::BTreeSet;
 use std::io;
@@ -63,14 +63,14 @@ impl Judge<'_, '_> {
                     self.set_failed(position, !is_finished)?;
                 }
             } else if is_changed {
-                let paths = names_of(self.items, position).map(|it| path_of(self.items, it));
+                let paths = paths_of(self.items, position);
                 self.work.written.extend(paths.map(|path| NameHash::of(&path)));
                 self.set_failed(position, false)?;
             } else if was_stopped && !self.is_in_good_snapshot(position)? {
                 stopped.add(self.items, position);
                 self.set_failed(position, true)?;
-            } else if is_cut && self.is_moved(attributes.ino) {
-                // It may have taken the place of a good file only now.
+            } else if is_cut {
+                // Its names may have changed.
                 self.set_failed(position, true)?;
             }
         }
@@ -93,10 +93,6 @@ impl Judge<'_, '_> {
         Ok(())
     }
 
-    fn is_moved(&self, ino: Ino) -> bool {
-        [ino].into_iter().chain(self.tree.above(ino)).any(|it| self.changes.renamed.contains(&it))
-    }
-
     /// Returns the times that the writes themselves have given to files.
     fn times_of_writes(&self) -> BTreeSet<Time> {
         let written =
@@ -112,32 +108,87 @@ impl Judge<'_, '_> {
     fn is_in_good_snapshot(&self, position: usize) -> io::Result<bool> {
         let Item { attributes, file, .. } = &self.items[position];
         let size = file.as_ref().and_then(|it| it.frozen.as_ref()).map(|it| it.size);
-        let good = (self.stored)()?.last_good(&path_of(self.items, position))?;
-
-        Ok(good.is_some_and(|it| {
+        let is_same = |it: FileVersion| {
             it == FileVersion::of(attributes, it.data) && Some(it.data.size) == size
-        }))
+        };
+
+        for path in paths_of(self.items, position) {
+            if (self.stored)()?.last_good(&path)?.is_some_and(is_same) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn set_failed(&mut self, position: usize, has_failed: bool) -> io::Result<()> {
-        let path = path_of(self.items, position);
-        let Item { depth, attributes, file: Some(file), .. } = &mut self.items[position] else {
+        let Some(mark) = self.items[position].file.as_ref().map(|it| it.mark) else {
             return Ok(());
         };
-        let mark = &mut file.mark;
+        let stand_in = if has_failed { self.find_stand_ins(position, &mark)? } else { None };
+
+        let file = self.items[position].file.as_mut().expect("it is a file");
+        file.mark = DataMark { has_failed, stand_in, ..mark };
+        Ok(())
+    }
+
+    /// Returns the stand-in that all names of a cut file share. If the last good snapshot has
+    /// different things at their paths, there is none, and each name gets what was at its own.
+    ///
+    /// | Last good snapshot | The failed work | Good snapshots after it |
+    /// |---|---|---|
+    /// | `a` | `>a` | `a` is old. |
+    /// | `a` | `>a; mv a b` | `b` is the old `a`. |
+    /// | `a`, linked to `b` | `>a` | Both are old, and linked. |
+    /// | `a` | `>a; ln a b` | `a` is old, and `b` is cut. |
+    /// | `a`, `b` | `>a; ln -f a b` | Each is its old self. |
+    fn find_stand_ins(
+        &mut self,
+        position: usize,
+        mark: &DataMark,
+    ) -> io::Result<Option<FileVersion>> {
+        let names = Vec::from_iter(names_of(self.items, position));
+        if names.len() == 1 && mark.stand_in.is_some() {
+            return Ok(mark.stand_in);
+        }
+
+        let versions = names.iter().map(|name| self.last_good(*name, mark));
+        let versions = versions.collect::<io::Result<Vec<_>>>()?;
+        if versions.iter().all(|it| *it == versions[0]) {
+            let overwritten = mark.stored.filter(|_| !mark.has_failed);
+            return Ok(mark.stand_in.or(versions[0]).or(overwritten));
+        }
+
+        for (name, version) in names.into_iter().zip(versions) {
+            self.items[name].stand_in = version.map(Box::new);
+        }
+        Ok(None)
+    }
+
+    /// Returns the last good version at the path of one `name` of the cut file with this `mark`.
+    fn last_good(&self, name: usize, mark: &DataMark) -> io::Result<Option<FileVersion>> {
+        let Item { depth, attributes, .. } = &self.items[name];
+        let version = (self.stored)()?.last_good(&path_of(self.items, name))?;
 
         // A user must not get another's file by putting a cut one at its path, in a directory
         // of the same name as the one that has protected it.
         let is_own = |it: &FileVersion| *depth == 0 || [0, it.uid].contains(&attributes.uid);
-        let last_good = || io::Result::Ok((self.stored)()?.last_good(&path)?.filter(is_own));
+        // A snapshot that a replica of 0.1.9 has made does not say which of its files are cut.
+        let is_cut = |it: &FileVersion| mark.has_failed && mark.current() == Some(*it);
+        Ok(version.filter(|it| is_own(it) && !is_cut(it)))
+    }
 
-        mark.stand_in = match mark.stand_in {
-            _ if !has_failed => None,
-            None => last_good()?.or(mark.stored.filter(|_| !mark.has_failed)),
-            earlier => earlier,
-        };
-        mark.has_failed = has_failed;
-        Ok(())
+    /// Returns the good version that the newest snapshot has of a file without its mark.
+    fn good_unmarked(&self, position: usize) -> io::Result<Option<FileVersion>> {
+        let stored = (self.stored)()?;
+        let attributes = &self.items[position].attributes;
+
+        for path in paths_of(self.items, position) {
+            let version = stored.unmarked(&path, attributes)?;
+            if version.is_some() && !stored.is_cut(0, &path)? {
+                return Ok(version);
+            }
+        }
+        Ok(None)
     }
 
     /// Judges the files whose data this mount cannot get. Each is reported once. `lost` is the
@@ -147,14 +198,12 @@ impl Judge<'_, '_> {
         let mut gone = Concerned::default();
 
         for position in 0..self.items.len() {
-            let attributes = self.items[position].attributes;
             let Some(file) = &self.items[position].file else { continue };
             let is_nowhere = matches!(file.source, Source::Nowhere);
             let (unmarked, concerned) = match file.source {
                 Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
                 Source::Nowhere if !file.mark.has_failed => {
-                    let path = path_of(self.items, position);
-                    ((self.stored)()?.good_unmarked(&path, &attributes)?, &mut abandoned)
+                    (self.good_unmarked(position)?, &mut abandoned)
                 }
                 _ => continue,
             };
@@ -198,7 +247,7 @@ impl Concerned {
     fn add(&mut self, items: &[Item<'_>], position: usize) {
         let attributes = &items[position].attributes;
 
-        self.names.push(NameHash::of(&path_of(items, position)));
+        self.names.extend(paths_of(items, position).map(|path| NameHash::of(&path)));
         self.last = self.last.max(Some((attributes.ctime, attributes.ino)));
     }
 }

@@ -4,7 +4,7 @@ use super::SpooledBackups;
 use super::files::SpoolFile;
 use super::frozen::FrozenFile;
 use super::local::{Holds, Whereabouts};
-use crate::tree::{Attributes, DataMark, Ino, Kind, StoredData, Tree};
+use crate::tree::{Attributes, DataMark, FileVersion, Ino, Kind, StoredData, Tree};
 use foldhash::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ pub(super) struct Item<'a> {
     pub attributes: Attributes,
     /// Set for the first name of a regular file.
     pub file: Option<Box<FileItem>>,
+    /// The stand-in of this name alone, if it is one of several hard links that cannot share one.
+    pub stand_in: Option<Box<FileVersion>>,
 }
 
 pub(super) struct FileItem {
@@ -76,7 +78,15 @@ impl SpooledBackups {
 
             let is_first = attributes.is_file() && previous.is_none();
             let file = is_first.then(|| Box::new(self.file_item(tree, &attributes, lacking)));
-            items.push(Item { depth, name, parent, next_link: None, attributes, file });
+            items.push(Item {
+                depth,
+                name,
+                parent,
+                next_link: None,
+                attributes,
+                file,
+                stand_in: None,
+            });
         }
         items
     }
@@ -122,4 +132,9 @@ pub(super) fn path_of(items: &[Item<'_>], position: usize) -> Vec<u8> {
 /// Returns the positions of all names of the file whose first name is at `position`.
 pub(super) fn names_of(items: &[Item<'_>], position: usize) -> impl Iterator<Item = usize> {
     std::iter::successors(Some(position), |it| items[*it].next_link)
+}
+
+/// Returns the paths of those names.
+pub(super) fn paths_of(items: &[Item<'_>], position: usize) -> impl Iterator<Item = Vec<u8>> {
+    names_of(items, position).map(|it| path_of(items, it))
 }

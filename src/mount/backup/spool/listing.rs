@@ -2,7 +2,7 @@
 
 use super::frozen::FrozenFile;
 use super::is_hidden_xattr;
-use super::items::{FileItem, Item, Source, path_of};
+use super::items::{FileItem, Item, Source, names_of, path_of};
 use super::stored::{SourceReader, StoredFile, StoredFiles};
 use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, RemarkKind};
 use crate::backup_api::streams::StreamSource;
@@ -57,6 +57,16 @@ struct Choice {
     remark: Option<RemarkKind>,
 }
 
+/// What the names of one file show, unless they have stand-ins of their own.
+struct Shown {
+    /// `None` if it is left out.
+    attributes: Option<Attributes>,
+    /// The first name that shows it takes it.
+    version: Option<Version>,
+    /// Each name needs it, because cut files are looked up by their paths.
+    remark: Option<RemarkKind>,
+}
+
 /// Lists the `items`. A file that failed work has overwritten gets its stand-in, unless the
 /// snapshot `shows_failure`.
 pub(super) fn prepare(
@@ -67,61 +77,86 @@ pub(super) fn prepare(
 ) -> Prepared {
     let mut prepared = Prepared::default();
     let mut aside = Vec::new();
-    // What the first name of a hard-linked file has got: its attributes, unless it is left out, and
-    // its remark. Each name needs the remark, because cut files are looked up by their paths.
-    let mut linked = HashMap::default();
+    let mut linked = HashMap::<Ino, Shown>::default();
     prepared.listing.entries.reserve(items.len());
 
     for position in 0..items.len() {
-        let Item { depth, name, attributes, ref mut file, .. } = items[position];
-        let first_name = linked.get(&attributes.ino).copied();
-        let (mut listed, mut remark) = first_name.unwrap_or((Some(attributes), None));
-        let mut data = None;
+        let is_split = items[position].file.is_some()
+            && names_of(items, position).any(|it| items[it].stand_in.is_some());
+        let Item { depth, name, attributes, ref mut file, ref stand_in, .. } = items[position];
+        let mut shown = Shown { attributes: Some(attributes), version: None, remark: None };
 
         if let Some(file) = file {
             let present = present_version(tree, &attributes, file, position, lacking);
-            let choice = choose(present, &file.mark, lacking, shows_failure);
+            let choice = choose(present, &file.mark, lacking, shows_failure, is_split);
 
-            listed = choice.shown.as_ref().map(|it| it.attributes(attributes));
-            data = choice.shown.map(|version| prepared.add(version));
-            remark = choice.remark;
+            shown = Shown::of(choice.shown, attributes, choice.remark);
             aside.extend(choice.other);
-            linked.extend((attributes.links > 1).then_some((attributes.ino, (listed, remark))));
         }
 
+        let shared = match attributes.is_file() && attributes.links > 1 {
+            true => linked.entry(attributes.ino).or_insert(shown),
+            false => &mut shown,
+        };
+        let own = stand_in.as_deref().filter(|_| !shows_failure || shared.attributes.is_none());
+        let mut own = earlier(own.copied(), lacking).map(|it| Shown::alone(it, attributes));
+        let Shown { attributes: listed, version, remark } = own.as_mut().unwrap_or(shared);
+
+        let data = version.take().map(|it| prepared.add(it));
         let path = || String::from_utf8_lossy(&path_of(items, position)).into_owned();
+        let entry = listed.map(|it| entry(tree, attributes.ino, depth, name, &it, data));
         prepared.listing.remarks.extend(remark.map(|kind| Remark { path: path(), kind }));
-        prepared.listing.entries.extend(listed.map(|it| entry(tree, depth, name, &it, data)));
+        prepared.listing.entries.extend(entry);
     }
 
+    aside.extend(linked.into_values().filter_map(|it| it.version));
     prepared.listing.aside = aside.into_iter().map(|version| prepared.add(version)).collect();
     prepared
 }
 
+/// Chooses for the names of a file that have no stand-in of their own. If others have one, the file
+/// `is_split`, and its stored version may never have had these names.
 fn choose(
     present: Option<Version>,
     mark: &DataMark,
     lacking: &Lacking,
     shows_failure: bool,
+    is_split: bool,
 ) -> Choice {
-    let earlier = |version: Option<FileVersion>| {
-        Some(Version { earlier: version, ..stored(version?.data, lacking)? })
-    };
     let choice = |shown, other, remark| Choice { shown, other, remark: Some(remark) };
 
-    match (present, earlier(mark.stand_in)) {
+    match (present, earlier(mark.stand_in, lacking)) {
         (shown @ Some(_), None) if !mark.has_failed => Choice { shown, other: None, remark: None },
         (shown @ Some(_), good) if shows_failure || good.is_none() => {
             choice(shown, good, RemarkKind::Failed)
         }
         (present, good @ Some(_)) => {
-            choice(good, present.or_else(|| earlier(mark.stored)), RemarkKind::StandIn)
+            choice(good, present.or_else(|| earlier(mark.stored, lacking)), RemarkKind::StandIn)
         }
-        (_, None) => match earlier(mark.stored) {
+        (_, None) => match earlier(mark.stored, lacking) {
             None if mark.stored.is_some() => choice(None, None, RemarkKind::Lost),
-            None => choice(None, None, RemarkKind::NeverStored),
-            last => choice(last, None, RemarkKind::StandIn),
+            // A good version would have become the stand-in.
+            cut @ Some(_) if !is_split => choice(cut, None, RemarkKind::Failed),
+            last => choice(None, last, RemarkKind::NeverStored),
         },
+    }
+}
+
+/// Returns `None` if there is no `version`, or its data is lost.
+fn earlier(version: Option<FileVersion>, lacking: &Lacking) -> Option<Version> {
+    Some(Version { earlier: version, ..stored(version?.data, lacking)? })
+}
+
+impl Shown {
+    fn of(version: Option<Version>, present: Attributes, remark: Option<RemarkKind>) -> Shown {
+        Shown { attributes: version.as_ref().map(|it| it.attributes(present)), version, remark }
+    }
+
+    /// Shows the stand-in of one hard link as a file of its own. restic would link it to the others
+    /// if it had their inode number.
+    fn alone(stand_in: Version, present: Attributes) -> Shown {
+        let unlinked = Attributes { ino: Ino(0), links: 1, ..present };
+        Shown::of(Some(stand_in), unlinked, Some(RemarkKind::StandIn))
     }
 }
 
@@ -179,10 +214,18 @@ fn stored(data: StoredData, lacking: &Lacking) -> Option<Version> {
     })
 }
 
-fn entry(tree: &Tree, depth: u32, name: &[u8], of: &Attributes, data: Option<Data>) -> ListedEntry {
-    let xattrs = tree.xattr_entries(of.ino).filter(|(name, _)| !is_hidden_xattr(name));
+/// Lists a name of the inode `ino`, with the attributes `of` the version that it shows.
+fn entry(
+    tree: &Tree,
+    ino: Ino,
+    depth: u32,
+    name: &[u8],
+    of: &Attributes,
+    data: Option<Data>,
+) -> ListedEntry {
+    let xattrs = tree.xattr_entries(ino).filter(|(name, _)| !is_hidden_xattr(name));
     let xattrs = xattrs.map(|(name, value)| (String::from_utf8_lossy(name).into(), value.to_vec()));
-    let target = (of.kind == Kind::Symlink).then(|| tree.symlink_target(of.ino).ok()).flatten();
+    let target = (of.kind == Kind::Symlink).then(|| tree.symlink_target(ino).ok()).flatten();
 
     ListedEntry {
         depth,

@@ -23,7 +23,8 @@ pub(super) struct StoredFiles {
     /// Newest first. The last good one is among them.
     snapshots: Vec<(Snapshot, SnapshotSummary)>,
     /// For each of them, the paths that it has as failed work has left them, once they are read.
-    cut: Vec<OnceCell<HashSet<String>>>,
+    /// `None` if its remarks are damaged.
+    cut: Vec<OnceCell<Option<HashSet<String>>>>,
 }
 
 /// A file in a snapshot.
@@ -56,38 +57,49 @@ impl StoredFiles {
     /// Returns the version of `path` in the last good snapshot, unless failed work has written it.
     pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
         let good = self.snapshots.iter().position(|(_, it)| it.is_complete);
-        good.map_or(Ok(None), |position| self.good_version_at(position, path))
+        let Some(good) = good else { return Ok(None) };
+        let Some(version) = self.version_at(&self.snapshots[good].0, path)? else {
+            return Ok(None);
+        };
+
+        Ok((!self.is_cut(good, path)?).then_some(version))
     }
 
-    /// Returns the version of `path` in one of the snapshots, unless failed work has written it.
-    fn good_version_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        let Some((snapshot, summary)) = self.snapshots.get(position) else { return Ok(None) };
-        let Some(version) = self.version_at(snapshot, path)? else { return Ok(None) };
+    /// Returns whether the snapshot at `position`, from the newest, has `path` as failed work has
+    /// left it. If its remarks are damaged, any path may be cut.
+    pub fn is_cut(&self, position: usize, path: &[u8]) -> io::Result<bool> {
+        let (snapshot, summary) = &self.snapshots[position];
+        let Some(aside) = summary.aside else { return Ok(false) };
 
         let cut = &self.cut[position];
         if cut.get().is_none() {
-            let paths = summary.aside.map(|aside| self.cut_files(snapshot, &aside)).transpose()?;
-            cut.get_or_init(|| paths.unwrap_or_default());
+            let paths = match self.cut_files(snapshot, &aside) {
+                Err(error) if error.raw_os_error() == Some(libc::EIO) => None,
+                paths => paths?,
+            };
+            cut.get_or_init(|| paths);
         }
 
-        let is_cut = cut.get().is_some_and(|it| it.contains(&*String::from_utf8_lossy(path)));
-        Ok((!is_cut).then_some(version))
+        let paths = cut.get().and_then(Option::as_ref);
+        Ok(paths.is_none_or(|it| it.contains(&*String::from_utf8_lossy(path))))
     }
 
-    fn cut_files(&self, snapshot: &Snapshot, aside: &DirectoryId) -> io::Result<HashSet<String>> {
+    fn cut_files(
+        &self,
+        snapshot: &Snapshot,
+        aside: &DirectoryId,
+    ) -> io::Result<Option<HashSet<String>>> {
         let listing = self.list(snapshot, Some(aside))?;
         let file = listing.iter().find(|it| it.name == REMARKS.as_bytes());
-        let Some(file) = file else { return Ok(HashSet::default()) };
+        let Some(file) = file else { return Ok(None) };
 
         let source = self.store.open(snapshot, file)?;
         let reader =
             BufReader::with_capacity(1 << 20, SourceReader { source: &*source, offset: 0 });
         let remarks: Vec<Remark> = serde_json::from_reader(reader)?;
-        Ok(remarks
-            .into_iter()
-            .filter(|it| it.kind == RemarkKind::Failed)
-            .map(|it| it.path)
-            .collect())
+
+        let cut = remarks.into_iter().filter(|it| it.kind == RemarkKind::Failed);
+        Ok(Some(cut.map(|it| it.path).collect()))
     }
 
     /// Returns the newest snapshot's version of `path` if it has the time, owner and mode of
@@ -96,12 +108,6 @@ impl StoredFiles {
         let Some((snapshot, _)) = self.snapshots.first() else { return Ok(None) };
         let version = self.version_at(snapshot, path)?;
 
-        Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
-    }
-
-    /// Like [`Self::unmarked`], but leaves out a version that failed work has written.
-    pub fn good_unmarked(&self, path: &[u8], file: &Attributes) -> io::Result<Option<FileVersion>> {
-        let version = self.good_version_at(0, path)?;
         Ok(version.filter(|it| *it == FileVersion::of(file, it.data)))
     }
 

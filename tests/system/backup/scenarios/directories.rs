@@ -169,6 +169,14 @@ fn a_file_without_its_mark_is_as_good_as_the_work_that_wrote_it() {
 
 /// B63
 #[test]
+fn each_link_to_a_cut_file_has_the_last_good_version_of_its_path() {
+    for link in ["a", "latest"] {
+        run_on(&["observer"], "../backup/scenarios/cut_links", &|| format!("LINK={link}"));
+    }
+}
+
+/// B63
+#[test]
 fn a_run_in_a_new_directory_is_not_taken_for_the_last() {
     run("observer", "store_remade");
 }

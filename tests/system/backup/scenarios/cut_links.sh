@@ -1,0 +1,59 @@
+# Each hard link to a file of failed work shows the last good version of its own path, however the
+# names sort. The name $LINK is the link.
+. "$here/../backup/scenarios/stored_scripts.sh"
+directories dated in_place private joined linked moved
+flag=--add
+
+# Runs the good script $2 and the failing script $3 on node $1, and then another good one.
+play() {
+    store $1 "$2" 2>/dev/null
+    never store $1 "$3; exit 1" 2>/dev/null
+    store $1 'echo 1 >other' 2>/dev/null
+}
+# Asserts that keepfs and restic restore the further arguments and `other` from node $1.
+gives() {
+    local expected=$(printf '%s\n' "${@:2}" other:1 | sort | xargs)
+    equal "$1: $(restored $1)" "$1: $expected"
+
+    rm -rf by_restic
+    RESTIC_PASSWORD=$(backup key password $1) \
+        restic -r o.data/backup/node/$1 --no-cache --no-lock -q restore latest -t by_restic
+    equal "$1: $(cd by_restic/files; grep -rH '' * | sort | xargs)" "$1: $expected"
+}
+are_linked() { test back/$1 -ef back/$2; }
+
+play dated "echo old >db1; ln db1 $LINK" "echo cut >db2; ln -f db2 $LINK; ln db2 db3"
+gives dated db1:old db2:cut db3:cut $LINK:old
+grep -q "$LINK is its last good version" restore.out
+grep -q 'db2 may be incomplete' restore.out
+are_linked db2 db3
+
+# The stand-in outlasts later snapshots, a prune, and the other names.
+store dated 'rm db1' 2>/dev/null
+echo "stream keep='last 1'" >$nodes/dated/strategy
+backup prune dated >/dev/null
+store dated 'rm db2 db3' 2>/dev/null
+gives dated $LINK:old
+
+play in_place 'echo old >db' "echo cut >db; ln db $LINK"
+gives in_place db:old $LINK:cut
+store in_place 'rm db' 2>/dev/null
+gives in_place $LINK:cut
+
+play private "mkdir -m 700 db; mkdir $LINK; echo secret >db/f" "echo cut >db/f; ln db/f $LINK/f"
+gives private db/f:secret $LINK/f:cut
+
+play joined "echo one >db; echo two >$LINK" "echo cut >db; ln -f db $LINK"
+gives joined db:one $LINK:two
+store joined "echo new >$LINK" 2>/dev/null
+gives joined db:new $LINK:new
+are_linked db $LINK
+soon has_health ok joined
+
+play linked "echo old >db; ln db $LINK" 'echo cut >db'
+gives linked db:old $LINK:old
+are_linked db $LINK
+
+play moved "mkdir cur; echo old >cur/db; ln cur/db cur/$LINK" 'echo cut >cur/db'
+store moved 'mv cur last' 2>/dev/null
+gives moved last/db:old last/$LINK:old
