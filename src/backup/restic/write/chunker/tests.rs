@@ -80,6 +80,18 @@ fn boundaries_are_those_of_stored_data() {
 }
 
 #[test]
+fn a_repository_without_sizes_has_those_of_restic() {
+    let config = r#"{"version": 2, "id": "ID", "chunker_polynomial": "3da3358b4dc173"}"#;
+    let config = serde_json::from_str(&config.replace("ID", &"0".repeat(64))).unwrap();
+    let read = RabinChunker::from_config(&config).unwrap();
+    let expected = RabinChunker::new(0x003D_A335_8B4D_C173, [512 << 10, 1 << 20, 8 << 20]).unwrap();
+    let noise = Vec::from_iter((0..1 << 20).flat_map(|at| mix(0, at).to_le_bytes()));
+
+    assert_eq!((read.min_size(), read.max_size()), (512 << 10, 8 << 20));
+    assert_eq!(chunk_ids(&read, &noise, 2), chunk_ids(&expected, &noise, 2));
+}
+
+#[test]
 fn invalid_parameters_are_rejected() {
     let polynomial = 0x003D_A335_8B4D_C173;
     assert!(RabinChunker::new(polynomial, [512 << 10, 1 << 20, 8 << 20]).is_some());
