@@ -36,6 +36,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import scratch
+
 SMALL_FILE_BYTES = 4096
 FILES_PER_DIRECTORY = 100
 WRITE_INTERVAL_SECONDS = 3
@@ -182,8 +184,6 @@ class Cluster:
             daemon.send_signal(signal.SIGINT)
         for name, daemon in self.daemons.items():
             daemon.wait()
-            # A daemon that runs as root leaves its mount point immutable.
-            subprocess.run(["chattr", "-i", self.mount(name)], capture_output=True)
 
     def mount(self, name: str) -> Path:
         return self.directory / name / "mount"
@@ -405,7 +405,7 @@ def main() -> None:
 
     is_missed = False
     with (
-        tempfile.TemporaryDirectory() as directory,
+        scratch.directory() as directory,
         contextlib.closing(Cluster(program, Path(directory))) as cluster,
     ):
         cluster.start(arguments.replicas)

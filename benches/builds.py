@@ -11,8 +11,9 @@ import contextlib
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
+
+import scratch
 
 ROUNDS = 3
 WORKLOADS = {
@@ -23,7 +24,7 @@ WORKLOADS = {
 
 @contextlib.contextmanager
 def playground(program):
-    with tempfile.TemporaryDirectory() as directory:
+    with scratch.directory() as directory:
         command = [program, "playground", directory]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             try:

@@ -7,8 +7,9 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
+
+import scratch
 
 TURNS = 15
 # Each prints the times of its start and its end.
@@ -69,6 +70,6 @@ if os.getpid() == 1:
     compare(sys.argv[1])
 else:
     # All processes and mounts end with these namespaces.
-    with tempfile.TemporaryDirectory() as work:
+    with scratch.directory() as work:
         unshare = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
         subprocess.run([*unshare, *map(os.path.realpath, sys.argv)], cwd=work, check=True)

@@ -15,11 +15,12 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 
 from kazoo.client import KazooClient
+
+import scratch
 
 BATCH = 1000
 ROUNDS = 7
@@ -127,7 +128,7 @@ def compare_writes(api: Api, path: str) -> None:
 
 def main(program: str, entries: str = "300000") -> None:
     console, zookeeper = free_address(), free_address()
-    with tempfile.TemporaryDirectory() as directory:
+    with scratch.directory() as directory:
         os.environ.update(KEEPFS_RUN=f"{directory}/run", KEEPFS_TREE_BACKUP="0s")
         os.environ.update(KEEPFS_NOTIFY="off")
         data, mount = f"{directory}/data", f"{directory}/mount"

@@ -15,10 +15,11 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+import scratch
 
 WRITERS = 16
 ROUNDS = 9
@@ -52,9 +53,6 @@ class Replica:
     def close(self) -> None:
         self.process.terminate()
         self.process.wait()
-
-        # A daemon that runs as root leaves its mount point immutable.
-        subprocess.run(["chattr", "-i", self.mount], stderr=subprocess.DEVNULL)
 
     def status(self) -> dict:
         return json.loads((self.mount / ".keepfs/status.json").read_text())
@@ -133,7 +131,7 @@ def create_and_remove(path: Path, changes: int) -> None:
 def time_one_file(program: str, changes: int, what: str, change) -> None:
     """Times the first use of each way back to a file that `changes` other changes have followed."""
     with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        directory = Path(stack.enter_context(scratch.directory()))
         replica = Replica(program, directory, "1d")
         stack.callback(replica.close)
         replica.wait_until_ready()
@@ -179,7 +177,7 @@ def main(program: str, files: str = "1000000") -> None:
     with contextlib.ExitStack() as stack:
         replicas = []
         for history in ["0s", "1d"]:
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            directory = Path(stack.enter_context(scratch.directory()))
             replicas.append(Replica(program, directory, history))
             stack.callback(replicas[-1].close)
 

@@ -18,9 +18,10 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
+
+import scratch
 
 ROUNDS = 5
 WRITES = 100
@@ -173,11 +174,7 @@ else:
         os.environ["PROFILES"] = os.path.realpath(os.environ["PROFILES"])
 
     # All processes and mounts end with these namespaces.
-    with tempfile.TemporaryDirectory() as work:
+    with scratch.directory() as work:
         unshare = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
-        try:
-            done = subprocess.run([*unshare, *map(os.path.realpath, sys.argv)], cwd=work)
-        finally:
-            # keepfs seals its mount points.
-            subprocess.run("chattr -i */[abc]", shell=True, cwd=work, stderr=subprocess.DEVNULL)
+        done = subprocess.run([*unshare, *map(os.path.realpath, sys.argv)], cwd=work)
     sys.exit(done.returncode)

@@ -18,9 +18,10 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
+
+import scratch
 
 RESTARTS = 3
 DIRECTORY_FILES = 10_000
@@ -59,8 +60,6 @@ class Host:
             yield self
         finally:
             self.stop(signal.SIGINT)
-            # A daemon that runs as root leaves its mount point immutable.
-            subprocess.run(["chattr", "-i", self.mount], capture_output=True)
 
     def start(self) -> None:
         quiet = subprocess.DEVNULL
@@ -169,7 +168,7 @@ def pauses(callers: list[Caller]) -> str:
 def measure_cluster(program: str, files: int) -> int:
     """Grows a cluster from one replica to three. Returns the number of failed calls."""
     with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        directory = Path(stack.enter_context(scratch.directory()))
         replicas = [Host(program, directory / name) for name in "abc"]
         first = replicas[0]
         address = free_address()

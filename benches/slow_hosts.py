@@ -24,13 +24,14 @@ import statistics
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
+
+import scratch
 
 CASES = ["600", "1200", "leader", "follower"]
 HOSTS = {host: f"10.{host}.0.2" for host in (1, 2, 3)}
@@ -328,7 +329,7 @@ def take_turn(keepfs: str, name: str, case: str) -> None:
 def measure(keepfs: str, name: str, case: str) -> dict:
     # All processes, mounts and links end with these namespaces.
     unshare = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"]
-    with tempfile.TemporaryDirectory() as work:
+    with scratch.directory() as work:
         command = [*unshare, sys.executable, SCRIPT, "--turn", keepfs, name, case]
         ran = subprocess.run(command, cwd=work, stdout=subprocess.PIPE, text=True)
         if ran.returncode != 0:

@@ -61,7 +61,7 @@ impl Channel {
         let mut response = Vec::new();
         loop {
             let frame = self.receive()?;
-            // A server may also reset the stream of a call that it has answered.
+            // Only this call's reset counts. A server may also reset one that it has answered.
             if frame.stream == id && frame.kind == kind::RESET {
                 return Err(io::Error::other(format!("{method} was reset")));
             }
