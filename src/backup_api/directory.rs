@@ -110,8 +110,8 @@ pub struct NewFailure {
     pub reason: String,
     /// How long ago it has happened.
     pub age_seconds: u32,
-    /// The names that were written with it.
-    pub names: Vec<NameHash>,
+    /// The names of each file that was written with it.
+    pub files: Vec<Vec<NameHash>>,
 }
 
 impl DirectoryListing {

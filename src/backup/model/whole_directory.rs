@@ -52,8 +52,9 @@ pub(crate) struct OpenFailure {
     pub reason: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandHash>,
-    /// Up to [`FAILED_NAMES_MAX`] of its names that have not been written again.
-    pub names: BTreeSet<NameHash>,
+    /// The names of each of its files that has not been written again, up to [`FAILED_NAMES_MAX`]
+    /// in all. A write to any name of a file counts, so that a link does not prolong a failure.
+    pub files: Vec<BTreeSet<NameHash>>,
 }
 
 /// The sum of the hashes of all paths whose inode numbers are at most `last_inode`.
@@ -101,29 +102,41 @@ pub(crate) fn open_failures(
     if !open.is_empty() && work.flaw.is_none() {
         let written = BTreeSet::from_iter(work.written.iter().copied());
         open.retain_mut(|failure| {
-            failure.names.retain(|name| !written.contains(name));
+            failure.files.retain(|names| names.is_disjoint(&written));
 
             let is_rerun = work.command.is_some() && work.command == failure.command;
-            let is_rewritten = failure.names.is_empty() && work.counts_as_backup();
+            let is_rewritten = failure.files.is_empty() && work.counts_as_backup();
             !is_rerun && !is_rewritten
         });
     }
 
     for new in &work.failures {
-        let all = BTreeSet::from_iter(new.names.iter().copied());
-        let names = BTreeSet::from_iter(all.into_iter().take(FAILED_NAMES_MAX));
+        let files = recorded_files(&new.files);
         let command = work.command.filter(|_| work.flaw.is_some());
         let at = now - i64::from(new.age_seconds);
 
-        open.retain(|it| it.names != names || it.command != command);
+        open.retain(|it| it.files != files || it.command != command);
         let (snapshot, reason) = (name.to_owned(), new.reason.clone());
-        open.push(OpenFailure { snapshot, at, reason, command, names });
+        open.push(OpenFailure { snapshot, at, reason, command, files });
     }
 
     // A failed run may have emptied the directory, and a clean-up must not make its rest good.
     let is_only_tidied = |it: &OpenFailure| it.command.is_some() && !work.counts_as_backup();
     open.retain(|it| now - it.at < FAILURE_LASTS.as_secs() || is_only_tidied(it));
     open.split_off(open.len().saturating_sub(OPEN_FAILURES_MAX))
+}
+
+/// Returns the `files` that a manifest has room for. Their order does not matter.
+fn recorded_files(files: &[Vec<NameHash>]) -> Vec<BTreeSet<NameHash>> {
+    let sorted = BTreeSet::from_iter(files.iter().map(|it| BTreeSet::from_iter(it.clone())));
+    let mut room = FAILED_NAMES_MAX;
+
+    let recorded = sorted.into_iter().map_while(|names| {
+        let kept = BTreeSet::from_iter(names.into_iter().take(room));
+        room -= kept.len();
+        (!kept.is_empty()).then_some(kept)
+    });
+    recorded.collect()
 }
 
 impl Work {
@@ -153,29 +166,31 @@ mod tests {
     use crate::tree::Kind;
 
     /// Parses an hour and then words: a written name, `!NAME` for one of failed work, `?NAME` for
-    /// one of another script's failure, `fails`, `run:COMMAND`, `commit` and `success`.
+    /// one of another script's failure, `fails`, `run:COMMAND`, `commit` and `success`. The names
+    /// of one failed file are joined by `=`.
     fn work(text: &str) -> (i64, Work) {
         let mut words = text.split(' ');
         let hour: i64 = words.next().unwrap().parse().unwrap();
         let mut work = Work::default();
-        let mut failed = None::<Vec<NameHash>>;
+        let mut failed = None::<Vec<Vec<NameHash>>>;
 
         for word in words {
-            let hash = NameHash::of(word.trim_start_matches(['!', '?']).as_bytes());
+            let names = word.trim_start_matches(['!', '?']).split('=');
+            let names = Vec::from_iter(names.map(|it| NameHash::of(it.as_bytes())));
             match word {
                 "commit" => work.ending = Ending::Request,
                 "success" => work.ending = Ending::Success,
                 "fails" => _ = failed.get_or_insert_default(),
                 _ if word.starts_with("run:") => work.command = Some(CommandHash::for_test(word)),
-                _ if word.starts_with(['!', '?']) => failed.get_or_insert_default().push(hash),
-                _ => work.written.push(hash),
+                _ if word.starts_with(['!', '?']) => failed.get_or_insert_default().push(names),
+                _ => work.written.extend(names),
             }
             if word == "fails" || word.starts_with('!') {
                 work.flaw = Some("it has failed".into());
             }
         }
 
-        let failure = |names| NewFailure { reason: "it has failed".into(), age_seconds: 0, names };
+        let failure = |files| NewFailure { reason: "it has failed".into(), age_seconds: 0, files };
         work.failures.extend(failed.map(failure));
         (hour * 3600, work)
     }
@@ -187,6 +202,9 @@ mod tests {
             ("it has just happened", "2 !db", true, true),
             ("its files come again", "2 !a !b; 3 a; 4 b", false, false),
             ("only some come", "2 !a !b; 3 a", true, true),
+            ("a file comes under its first name", "2 !a=b; 3 a", false, false),
+            ("or under its second", "2 !a=b; 3 b", false, false),
+            ("a linked file comes, and another does not", "2 !a=b !c; 3 a b", true, true),
             ("they come with another failure", "2 !a; 3 !a !b; 4 b", true, true),
             ("eleven hours pass", "2 !db; 13 www", true, true),
             ("twelve hours pass", "2 !db; 14 www", false, false),
@@ -210,6 +228,17 @@ mod tests {
             }
 
             assert_eq!((!open.is_empty(), flaw.is_some()), (is_open, is_suspect), "{situation}");
+        }
+    }
+
+    #[test]
+    fn a_failure_records_a_limited_number_of_names() {
+        for (files, links, expected) in [(3, 2, 6), (100, 1, 64), (100, 3, 64), (1, 100, 64)] {
+            let name = |file: u8, link: u8| NameHash::of(&[file, link]);
+            let names = |file| Vec::from_iter((0..links).map(|link| name(file, link)));
+            let recorded = recorded_files(&Vec::from_iter((0..files).map(names)));
+
+            assert_eq!(recorded.iter().flatten().count(), expected, "{files} x {links}");
         }
     }
 

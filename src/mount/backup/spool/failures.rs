@@ -31,7 +31,8 @@ pub(super) struct Judge<'a, 't> {
 /// The files of one failure.
 #[derive(Default)]
 struct Concerned {
-    names: Vec<NameHash>,
+    /// The names of each.
+    files: Vec<Vec<NameHash>>,
     /// The one that was written last, and its time.
     last: Option<(Time, Ino)>,
 }
@@ -78,7 +79,7 @@ impl Judge<'_, '_> {
         for (ino, opened) in opened {
             let last_name = self.changes.removed.get(ino).map(|(name, _)| *name);
             if has_failed(*ino) {
-                failed.names.extend(last_name);
+                failed.files.extend(last_name.map(|name| vec![name]));
             } else if opened.is_changed {
                 self.work.written.extend([opened.name].into_iter().chain(last_name));
             }
@@ -234,12 +235,12 @@ impl Judge<'_, '_> {
         Ok(())
     }
 
-    fn add_failure(&mut self, reason: &str, files: Concerned, age_seconds: u32) {
-        let last = files.last.and_then(|(_, ino)| public_name(self.tree, ino));
+    fn add_failure(&mut self, reason: &str, concerned: Concerned, age_seconds: u32) {
+        let last = concerned.last.and_then(|(_, ino)| public_name(self.tree, ino));
         let last = last.map(|name| format!(" (last file: {name})")).unwrap_or_default();
 
         let reason = format!("{reason}{last}");
-        self.work.failures.push(NewFailure { reason, age_seconds, names: files.names });
+        self.work.failures.push(NewFailure { reason, age_seconds, files: concerned.files });
     }
 }
 
@@ -247,7 +248,7 @@ impl Concerned {
     fn add(&mut self, items: &[Item<'_>], position: usize) {
         let attributes = &items[position].attributes;
 
-        self.names.extend(paths_of(items, position).map(|path| NameHash::of(&path)));
+        self.files.push(paths_of(items, position).map(|path| NameHash::of(&path)).collect());
         self.last = self.last.max(Some((attributes.ctime, attributes.ino)));
     }
 }

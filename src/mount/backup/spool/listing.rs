@@ -2,7 +2,7 @@
 
 use super::frozen::FrozenFile;
 use super::is_hidden_xattr;
-use super::items::{FileItem, Item, Source, names_of, path_of};
+use super::items::{FileItem, Item, Source, path_of};
 use super::stored::{SourceReader, StoredFile, StoredFiles};
 use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, RemarkKind};
 use crate::backup_api::streams::StreamSource;
@@ -81,14 +81,12 @@ pub(super) fn prepare(
     prepared.listing.entries.reserve(items.len());
 
     for position in 0..items.len() {
-        let is_split = items[position].file.is_some()
-            && names_of(items, position).any(|it| items[it].stand_in.is_some());
         let Item { depth, name, attributes, ref mut file, ref stand_in, .. } = items[position];
         let mut shown = Shown { attributes: Some(attributes), version: None, remark: None };
 
         if let Some(file) = file {
             let present = present_version(tree, &attributes, file, position, lacking);
-            let choice = choose(present, &file.mark, lacking, shows_failure, is_split);
+            let choice = choose(present, &file.mark, lacking, shows_failure);
 
             shown = Shown::of(choice.shown, attributes, choice.remark);
             aside.extend(choice.other);
@@ -114,14 +112,12 @@ pub(super) fn prepare(
     prepared
 }
 
-/// Chooses for the names of a file that have no stand-in of their own. If others have one, the file
-/// `is_split`, and its stored version may never have had these names.
+/// Chooses for the names of a file that have no stand-in of their own.
 fn choose(
     present: Option<Version>,
     mark: &DataMark,
     lacking: &Lacking,
     shows_failure: bool,
-    is_split: bool,
 ) -> Choice {
     let choice = |shown, other, remark| Choice { shown, other, remark: Some(remark) };
 
@@ -135,8 +131,7 @@ fn choose(
         }
         (_, None) => match earlier(mark.stored, lacking) {
             None if mark.stored.is_some() => choice(None, None, RemarkKind::Lost),
-            // A good version would have become the stand-in.
-            cut @ Some(_) if !is_split => choice(cut, None, RemarkKind::Failed),
+            // It is no stand-in, so it is cut, or it never had these names.
             last => choice(None, last, RemarkKind::NeverStored),
         },
     }

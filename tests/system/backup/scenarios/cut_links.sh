@@ -1,7 +1,7 @@
 # Each hard link to a file of failed work shows the last good version of its own path, however the
 # names sort. The name $LINK is the link.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories dated in_place private joined linked moved
+directories dated in_place private joined linked moved retried abandoned
 flag=--add
 
 # Runs the good script $2 and the failing script $3 on node $1, and then another good one.
@@ -57,3 +57,23 @@ are_linked db $LINK
 play moved "mkdir cur; echo old >cur/db; ln cur/db cur/$LINK" 'echo cut >cur/db'
 store moved 'mv cur last' 2>/dev/null
 gives moved last/db:old last/$LINK:old
+
+# A retry ends the failure, although its link has another name.
+by_itself retried 'echo old >db'
+by_itself retried "broken >db; ln db $LINK.1"
+soon has_health failed retried
+by_itself retried "rm db $LINK.1; echo new >db; ln db $LINK.2; echo 1 >other"
+gives retried db:new $LINK.2:new
+soon has_health ok retried
+
+# A new name of a file whose host has gone away is left out.
+store abandoned "mkdir -m 700 db; mkdir $LINK; echo secret >db/f" 2>/dev/null
+begin abandoned "echo cut >db/f; ln db/f $LINK/f; touch $work/written; $until_go"
+soon test -e written
+crash
+soon queued /backup/node/abandoned 0
+on=o store abandoned 'echo 1 >other' 2>/dev/null
+gives abandoned db/f:secret
+on=o store abandoned 'rm db/f' 2>/dev/null
+gives abandoned
+grep -q "$LINK/f is left out" restore.out
