@@ -34,7 +34,7 @@ pub struct ListedEntry {
     /// The number of directories between it and `backup`.
     pub depth: u32,
     pub name: Vec<u8>,
-    /// Entries with the same number are hard links. Only the first has `data`.
+    /// A file without `data` is a hard link to the first entry with its number.
     pub inode: u64,
     pub links: u32,
     pub kind: Kind,

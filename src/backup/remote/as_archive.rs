@@ -50,7 +50,7 @@ fn write(entries: &[ListedEntry], data: &mut dyn Read, output: impl Write) -> io
         tar.append_pax_extensions(pax.iter().map(|(key, value)| (&**key, &**value)))?;
 
         let first = first_names.entry(entry.inode).or_insert_with(|| path.clone());
-        if *first == path {
+        if *first == path || entry.data.is_some() {
             let size = entry.data.map_or(0, Data::size);
             header.set_size(size);
             tar.append_data(&mut header, path, data.take(size))?;

@@ -12,6 +12,13 @@ exits_with 1 store db true 2>/dev/null
 soon has_health failed db
 equal "$(states db) $(restored db)" 'complete suspect suspect a:1 b:2'
 
+# The stand-ins of hard links are files of their own.
+directories links
+flag=--add store links 'echo first >a; echo second >b' 2>/dev/null
+flag=--add exits_with 1 store links 'echo cut | tee a >b; ln a a.1; ln b b.1; exit 1' 2>/dev/null
+flag=--add store links 'echo 1 >other' 2>/dev/null
+equal "$(restored links@$(newest links))" 'a.1:cut a:first b.1:cut b:second other:1'
+
 # The files stay, whether `h` stores the directory itself, or sends it to a replica of 0.1.9.
 export night=1
 directories kept
