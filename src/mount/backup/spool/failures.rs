@@ -70,8 +70,10 @@ impl Judge<'_, '_> {
             } else if was_stopped && !self.is_in_good_snapshot(position)? {
                 stopped.add(self.items, position);
                 self.set_failed(position, true)?;
-            } else if is_cut {
-                // Its names may have changed.
+            }
+
+            // Each snapshot looks again: names change, and no mark has the stand-in of one name.
+            if is_cut && !is_changed {
                 self.set_failed(position, true)?;
             }
         }

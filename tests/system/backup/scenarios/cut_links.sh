@@ -1,7 +1,7 @@
 # Each hard link to a file of failed work shows the last good version of its own path, however the
 # names sort. The name $LINK is the link.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories dated in_place private joined linked moved retried abandoned
+directories dated in_place private joined linked moved opened retried abandoned
 flag=--add
 
 # Runs the good script $2 and the failing script $3 on node $1, and then another good one.
@@ -57,6 +57,17 @@ are_linked db $LINK
 play moved "mkdir cur; echo old >cur/db; ln cur/db cur/$LINK" 'echo cut >cur/db'
 store moved 'mv cur last' 2>/dev/null
 gives moved last/db:old last/$LINK:old
+
+# A failing program only opens the file, while another script makes a good snapshot.
+play opened 'echo old >db' "echo cut >db; ln db $LINK"
+by_itself opened "exec 3>other; echo 1 >&3; touch $work/held; $until_go; exec 3>&-; echo >../commit" &
+soon test -e held
+never setsid -w bash -c "cat missing >>$nodes/opened/backup/db" 2>/dev/null
+touch go
+wait $!
+rm go
+has_states opened 'complete suspect complete complete'
+gives opened db:old $LINK:cut
 
 # A retry ends the failure, although its link has another name.
 by_itself retried 'echo old >db'
