@@ -1,6 +1,6 @@
 //! Works out which files a failure concerns, and gives them their stand-ins.
 
-use super::items::{Item, Source, names_of, path_of, paths_of};
+use super::items::{FileItem, Item, Source, names_of, path_of, paths_of};
 use super::state::Changes;
 use super::stored::StoredFiles;
 use super::verdict::Verdict;
@@ -52,7 +52,6 @@ impl Judge<'_, '_> {
             let opened = opened.get(&attributes.ino).filter(|_| file.is_some());
             let is_here = file.as_ref().is_some_and(|it| it.local.is_some());
             let is_changed = is_here && opened.is_some_and(|it| it.is_changed);
-            let is_cut = file.as_ref().is_some_and(|it| it.mark.has_failed);
             let was_stopped = is_here && interrupted.contains(&attributes.ino);
 
             if let Some(opened) = opened.filter(|_| has_failed(attributes.ino)) {
@@ -72,9 +71,8 @@ impl Judge<'_, '_> {
                 self.set_failed(position, true)?;
             }
 
-            // Each snapshot looks again: names change, and no mark has the stand-in of one name.
-            if is_cut && !is_changed {
-                self.set_failed(position, true)?;
+            if !is_changed {
+                self.judge_again(position)?;
             }
         }
 
@@ -94,6 +92,18 @@ impl Judge<'_, '_> {
             self.add_failure(INTERRUPTED, stopped, 0);
         }
         Ok(())
+    }
+
+    /// Renews the stand-ins of a file that is cut. Its names may have changed, and no mark has the
+    /// stand-in of one name alone. [`Self::absent_files`] does that for a file without data.
+    fn judge_again(&mut self, position: usize) -> io::Result<()> {
+        let Some(file) = &self.items[position].file else { return Ok(()) };
+        if !file.mark.has_failed || file.source == Source::Nowhere {
+            return Ok(());
+        }
+
+        let is_rewritten = file.mark.writer.is_some() && self.is_in_good_snapshot(position)?;
+        self.set_failed(position, !is_rewritten)
     }
 
     /// Returns the times that the writes themselves have given to files.
@@ -129,9 +139,12 @@ impl Judge<'_, '_> {
         };
         let stand_in = if has_failed { self.find_stand_ins(position, &mark)? } else { None };
 
-        let file = self.items[position].file.as_mut().expect("it is a file");
-        file.mark = DataMark { has_failed, stand_in, ..mark };
+        self.file_at(position).mark = DataMark { has_failed, stand_in, ..mark };
         Ok(())
+    }
+
+    fn file_at(&mut self, position: usize) -> &mut FileItem {
+        self.items[position].file.as_mut().expect("it is a file")
     }
 
     /// Returns the stand-in that all names of a cut file share. If the last good snapshot has
@@ -144,21 +157,25 @@ impl Judge<'_, '_> {
     /// | `a`, linked to `b` | `>a` | Both are old, and linked. |
     /// | `a` | `>a; ln a b` | `a` is old, and `b` is cut. |
     /// | `a`, `b` | `>a; ln -f a b` | Each is its old self. |
+    /// | `a` | `>a; mv a b; ln b c` | Both are cut. |
     fn find_stand_ins(
         &mut self,
         position: usize,
         mark: &DataMark,
     ) -> io::Result<Option<FileVersion>> {
         let names = Vec::from_iter(names_of(self.items, position));
-        if names.len() == 1 && mark.stand_in.is_some() {
-            return Ok(mark.stand_in);
+        if let [name] = names[..] {
+            let overwritten = mark.stored.filter(|_| !mark.has_failed);
+            return match mark.stand_in {
+                None => Ok(self.last_good(name, mark)?.or(overwritten)),
+                earlier => Ok(earlier),
+            };
         }
 
         let versions = names.iter().map(|name| self.last_good(*name, mark));
         let versions = versions.collect::<io::Result<Vec<_>>>()?;
         if versions.iter().all(|it| *it == versions[0]) {
-            let overwritten = mark.stored.filter(|_| !mark.has_failed);
-            return Ok(mark.stand_in.or(versions[0]).or(overwritten));
+            return Ok(versions[0]);
         }
 
         for (name, version) in names.into_iter().zip(versions) {
@@ -202,27 +219,30 @@ impl Judge<'_, '_> {
 
         for position in 0..self.items.len() {
             let Some(file) = &self.items[position].file else { continue };
-            let is_nowhere = matches!(file.source, Source::Nowhere);
-            let (unmarked, concerned) = match file.source {
-                Source::Snapshot(data) if lost.contains(&data) => (None, &mut gone),
-                Source::Nowhere if !file.mark.has_failed => {
-                    (self.good_unmarked(position)?, &mut abandoned)
+            let was_reported = file.mark.has_failed;
+
+            let concerned = match file.source {
+                Source::Snapshot(data) if lost.contains(&data) => {
+                    let file = self.file_at(position);
+                    file.source = Source::Nowhere;
+                    file.mark.has_failed = true;
+                    &mut gone
+                }
+                Source::Nowhere if let Some(version) = self.good_unmarked(position)? => {
+                    let file = self.file_at(position);
+                    file.source = Source::Snapshot(version.data);
+                    file.mark = DataMark { stored: Some(version), ..DataMark::default() };
+                    continue;
+                }
+                Source::Nowhere => {
+                    self.set_failed(position, true)?;
+                    &mut abandoned
                 }
                 _ => continue,
             };
-            if unmarked.is_none() && !file.mark.has_failed {
-                concerned.add(self.items, position);
-            }
-            if unmarked.is_none() && is_nowhere {
-                self.set_failed(position, true)?;
-            }
 
-            let file = self.items[position].file.as_mut().expect("it is a file");
-            file.source = unmarked.map_or(Source::Nowhere, |it| Source::Snapshot(it.data));
-            file.mark.has_failed = unmarked.is_none();
-            if unmarked.is_some() {
-                file.mark.stored = unmarked;
-                file.mark.writer = None;
+            if !was_reported {
+                concerned.add(self.items, position);
             }
         }
 

@@ -54,9 +54,10 @@ play linked "echo old >db; ln db $LINK" 'echo cut >db'
 gives linked db:old $LINK:old
 are_linked db $LINK
 
-play moved "mkdir cur; echo old >cur/db; ln cur/db cur/$LINK" 'echo cut >cur/db'
-store moved 'mv cur last' 2>/dev/null
-gives moved last/db:old last/$LINK:old
+# Names that are all new get no old data, nor does a name whose owner may not have it.
+play moved "mkdir -m 700 db; mkdir $LINK; echo secret | tee db/f >db/h" \
+    "echo cut | tee db/f >db/h; mv db/f db/g; ln db/g $LINK/f; chown 1001 db/h; ln db/h $LINK/h"
+gives moved db/g:cut db/h:cut $LINK/f:cut $LINK/h:cut
 
 # A failing program only opens the file, while another script makes a good snapshot.
 play opened 'echo old >db' "echo cut >db; ln db $LINK"

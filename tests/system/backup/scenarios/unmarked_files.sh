@@ -31,3 +31,19 @@ fi
 on=o store n 'echo again >db; ln db a' 2>/dev/null
 equal "$(restored n)" 'a:again db:again'
 soon has_health ok n
+[ $ENDING = success ] || exit 0
+
+# A good retry ends the stand-in without its mark, whichever host makes the next snapshot.
+flag=--add
+start
+for next in h o; do
+    directories retried-$next
+    store retried-$next 'echo old >db' 2>/dev/null
+    never store retried-$next 'echo cut >db; exit 1' 2>/dev/null
+    crash_at DirectoryStored begin retried-$next 'echo new >db'
+
+    if [ $next = h ]; then start; fi
+    soon queued /backup/node/retried-$next 0
+    on=$next store retried-$next 'echo 1 >other' 2>/dev/null
+    equal "$(restored retried-$next)" 'db:new other:1'
+done
