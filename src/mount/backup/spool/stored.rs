@@ -69,7 +69,8 @@ impl StoredFiles {
     /// left it. If its remarks are damaged, any path may be cut.
     pub fn is_cut(&self, position: usize, path: &[u8]) -> io::Result<bool> {
         let (snapshot, summary) = &self.snapshots[position];
-        let Some(aside) = summary.aside else { return Ok(false) };
+        // A replica of 0.1.9 records no remarks, even of a failure.
+        let Some(aside) = summary.aside else { return Ok(!summary.is_complete) };
 
         let cut = &self.cut[position];
         if cut.get().is_none() {

@@ -187,6 +187,7 @@ fn a_script_under_store_works_beside_0_1_9() {
     let release = || format!("RELEASE={}", quoted(&Release::V0_1_9.program()));
     if Release::V0_1_9.is_built() {
         run_on(&["observer", "replica"], "../backup/scenarios/store_mixed", &release);
+        run_on(&["observer"], "../backup/scenarios/unmarked_mixed", &release);
     }
 }
 
