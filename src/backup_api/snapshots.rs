@@ -108,6 +108,8 @@ pub struct SnapshotSummary {
     pub is_directory: bool,
     /// Where it has the versions of that directory's files that are not among its own.
     pub aside: Option<DirectoryId>,
+    /// Whether it would name the files of failed work there. One that 0.1.9 has made does not.
+    pub names_cut_files: bool,
 }
 
 /// The content hash of a directory in a repository. Identical directories share it across

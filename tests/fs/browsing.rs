@@ -312,6 +312,7 @@ impl SnapshotStore for SlowStore {
             has_files: true,
             is_directory: false,
             aside: None,
+            names_cut_files: false,
         })
     }
 

@@ -275,6 +275,7 @@ pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
         has_files: manifest.has_files(),
         is_directory: manifest.directory,
         aside: manifest.whole_directory.as_ref().and_then(|it| it.aside).map(|FileId(id)| id),
+        names_cut_files: manifest.whole_directory.is_some(),
     })
 }
 

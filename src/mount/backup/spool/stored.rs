@@ -66,11 +66,12 @@ impl StoredFiles {
     }
 
     /// Returns whether the snapshot at `position`, from the newest, has `path` as failed work has
-    /// left it. If its remarks are damaged, any path may be cut.
+    /// left it. Any path may be cut if its remarks are damaged, or if it is suspect and of 0.1.9.
     pub fn is_cut(&self, position: usize, path: &[u8]) -> io::Result<bool> {
         let (snapshot, summary) = &self.snapshots[position];
-        // A replica of 0.1.9 records no remarks, even of a failure.
-        let Some(aside) = summary.aside else { return Ok(!summary.is_complete) };
+        let Some(aside) = summary.aside else {
+            return Ok(!summary.is_complete && !summary.names_cut_files);
+        };
 
         let cut = &self.cut[position];
         if cut.get().is_none() {

@@ -33,6 +33,18 @@ equal "$(restored n)" 'a:again db:again'
 soon has_health ok n
 [ $ENDING = success ] || exit 0
 
+# A snapshot that is suspect only for its size has good files.
+start
+directories shrunk
+echo "stream keep='last 5'" >$nodes/shrunk/strategy
+store shrunk 'echo old >db; head -c 30M /dev/zero >large' 2>/dev/null
+crash_at DirectoryStored begin shrunk 'echo new >db'
+soon queued /backup/node/shrunk 0
+has_states shrunk 'complete suspect'
+on=o by_itself shrunk 'echo 1 >other'
+backup accept shrunk >/dev/null
+equal "$(restored shrunk)" 'db:new other:1'
+
 # A good retry ends the stand-in without its mark, whichever host makes the next snapshot.
 flag=--add
 start
