@@ -4,7 +4,7 @@
 //! data by its [`StoredData`].
 
 use super::delivered_files::{CommandHash, NameHash};
-use crate::tree::{Kind, StoredData};
+use crate::tree::{FileVersion, Kind, StoredData};
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -62,6 +62,10 @@ pub struct Remark {
     /// From `backup` down.
     pub path: String,
     pub kind: RemarkKind,
+    /// The stand-in that a suspect snapshot keeps aside, so that the next finds it by its path. That
+    /// is hashed, because `path` may have lost bytes that are not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stand_in: Option<(NameHash, FileVersion)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 
 use super::{Attributes, Ino, MarkedSize, Refusal, Time, Tree};
 use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Holds a [`DataMark`] in bincode's standard encoding.
 pub(crate) const DATA_XATTR: &[u8] = b"user.keepfs-data";
@@ -15,7 +16,9 @@ pub(crate) const LABEL_XATTR: &[u8] = b"user.keepfs-left-by";
 pub(crate) const SPILLED_XATTR: &[u8] = b"user.keepfs-spilled";
 
 /// Names the contents of a file in the snapshots of its node, whatever the file is called there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode, Serialize, Deserialize,
+)]
 pub struct StoredData {
     pub size: u64,
     /// The number of its blobs.
@@ -25,7 +28,7 @@ pub struct StoredData {
 }
 
 /// One version of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub(crate) struct FileVersion {
     pub data: StoredData,
     pub mtime: Time,

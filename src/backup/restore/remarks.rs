@@ -39,7 +39,7 @@ pub(super) fn on(
     remarks.sort_by_key(|it| (it.kind != RemarkKind::Lost, it.kind == RemarkKind::Failed));
 
     let others = remarks.len().saturating_sub(NAMED_MAX);
-    let named = remarks.iter().take(NAMED_MAX).map(|Remark { path, kind }| Sentence {
+    let named = remarks.iter().take(NAMED_MAX).map(|Remark { path, kind, .. }| Sentence {
         path: Some(format!("/{path}")),
         text: format!("{path} {}", explain(*kind)),
         is_loss: *kind == RemarkKind::Lost,

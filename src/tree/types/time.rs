@@ -2,13 +2,16 @@
 
 use super::ids::Stamp;
 use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// An inode timestamp, ordered chronologically.
 ///
 /// It has nanosecond precision from 1901 to 2446, the range of ext4, and second precision outside
 /// it. It takes only eight bytes because each inode has three. The middle of the value range counts
 /// nanoseconds; the values below and above it count seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize,
+)]
 pub struct Time(u64);
 
 const SECOND: u64 = 1_000_000_000;

@@ -187,7 +187,14 @@ impl Judge<'_, '_> {
     /// Returns the last good version at the path of one `name` of the cut file with this `mark`.
     fn last_good(&self, name: usize, mark: &DataMark) -> io::Result<Option<FileVersion>> {
         let Item { depth, attributes, .. } = &self.items[name];
-        let version = (self.stored)()?.last_good(&path_of(self.items, name))?;
+        let path = path_of(self.items, name);
+        let stored = (self.stored)()?;
+
+        // A path that was first written while a failure was open is in no good snapshot.
+        let version = match stored.last_good(&path)? {
+            None => stored.newest_good(&path)?,
+            good => good,
+        };
 
         // A user must not get another's file by putting a cut one at its path, in a directory
         // of the same name as the one that has protected it.

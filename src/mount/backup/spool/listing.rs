@@ -4,6 +4,7 @@ use super::frozen::FrozenFile;
 use super::is_hidden_xattr;
 use super::items::{FileItem, Item, Source, path_of};
 use super::stored::{SourceReader, StoredFile, StoredFiles};
+use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{Data, DirectoryListing, ListedEntry, Remark, RemarkKind};
 use crate::backup_api::streams::StreamSource;
 use crate::tree::{Attributes, DataMark, FileVersion, Ino, Kind, StoredData, Tree};
@@ -65,6 +66,8 @@ struct Shown {
     version: Option<Version>,
     /// Each name needs it, because cut files are looked up by their paths.
     remark: Option<RemarkKind>,
+    /// Their stand-in, if it is only kept aside.
+    hidden: Option<FileVersion>,
 }
 
 /// Lists the `items`. A file that failed work has overwritten gets its stand-in, unless the
@@ -82,13 +85,19 @@ pub(super) fn prepare(
 
     for position in 0..items.len() {
         let Item { depth, name, attributes, ref mut file, ref stand_in, .. } = items[position];
-        let mut shown = Shown { attributes: Some(attributes), version: None, remark: None };
+        let mut shown =
+            Shown { attributes: Some(attributes), version: None, remark: None, hidden: None };
 
         if let Some(file) = file {
             let present = present_version(tree, &attributes, file, position, lacking);
             let choice = choose(present, &file.mark, lacking, shows_failure);
 
             shown = Shown::of(choice.shown, attributes, choice.remark);
+            shown.hidden = choice
+                .other
+                .as_ref()
+                .and_then(|it| it.earlier)
+                .filter(|_| choice.remark == Some(RemarkKind::Failed));
             aside.extend(choice.other);
         }
 
@@ -96,20 +105,29 @@ pub(super) fn prepare(
             true => linked.entry(attributes.ino).or_insert(shown),
             false => &mut shown,
         };
-        let own = stand_in.as_deref().filter(|_| !shows_failure || shared.attributes.is_none());
-        let mut own = earlier(own.copied(), lacking).map(|it| Shown::alone(it, attributes));
-        let Shown { attributes: listed, version, remark } = own.as_mut().unwrap_or(shared);
+        let mut own = earlier(stand_in.as_deref().copied(), lacking);
+        let own_aside = own.take_if(|_| shows_failure && shared.attributes.is_some());
+        let mut own = own.map(|it| Shown::alone(it, attributes));
+        let shown = own.as_mut().unwrap_or(shared);
 
-        let data = version.take().map(|it| prepared.add(it));
-        let path = || String::from_utf8_lossy(&path_of(items, position)).into_owned();
-        let entry = listed.map(|it| entry(tree, attributes.ino, depth, name, &it, data));
-        prepared.listing.remarks.extend(remark.map(|kind| Remark { path: path(), kind }));
+        let data = shown.version.take().map(|it| prepared.add(it));
+        let entry = shown.attributes.map(|it| entry(tree, attributes.ino, depth, name, &it, data));
         prepared.listing.entries.extend(entry);
+
+        let hidden = own_aside.as_ref().map_or(shown.hidden, |it| it.earlier);
+        let remark = shown.remark.map(|kind| remark(&path_of(items, position), kind, hidden));
+        prepared.listing.remarks.extend(remark);
+        aside.extend(own_aside);
     }
 
     aside.extend(linked.into_values().filter_map(|it| it.version));
     prepared.listing.aside = aside.into_iter().map(|version| prepared.add(version)).collect();
     prepared
+}
+
+fn remark(path: &[u8], kind: RemarkKind, stand_in: Option<FileVersion>) -> Remark {
+    let stand_in = stand_in.map(|version| (NameHash::of(path), version));
+    Remark { path: String::from_utf8_lossy(path).into_owned(), kind, stand_in }
 }
 
 /// Chooses for the names of a file that have no stand-in of their own.
@@ -144,7 +162,8 @@ fn earlier(version: Option<FileVersion>, lacking: &Lacking) -> Option<Version> {
 
 impl Shown {
     fn of(version: Option<Version>, present: Attributes, remark: Option<RemarkKind>) -> Shown {
-        Shown { attributes: version.as_ref().map(|it| it.attributes(present)), version, remark }
+        let attributes = version.as_ref().map(|it| it.attributes(present));
+        Shown { attributes, version, remark, hidden: None }
     }
 
     /// Shows the stand-in of one hard link as a file of its own. restic would link it to the others

@@ -1,6 +1,7 @@
 //! Finds and reads the files of a `backup` directory in the snapshots of its node. All of it blocks
 //! on the repository.
 
+use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{REMARKS, Remark, RemarkKind, known_blobs, stored_data};
 use crate::backup_api::snapshots::{
     self, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
@@ -11,6 +12,7 @@ use crate::tree::{Attributes, FileVersion, Ino, Kind, StoredData, Time, Tree};
 use foldhash::{HashMap, HashSet};
 use rustix::io::Errno;
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
@@ -22,9 +24,15 @@ pub(super) struct StoredFiles {
     store: Arc<dyn SnapshotStore>,
     /// Newest first. The last good one is among them.
     snapshots: Vec<(Snapshot, SnapshotSummary)>,
-    /// For each of them, the paths that it has as failed work has left them, once they are read.
-    /// `None` if its remarks are damaged.
-    cut: Vec<OnceCell<Option<HashSet<String>>>>,
+    /// For each of them, its remarks, once they are read. `None` if they are damaged.
+    cut: Vec<OnceCell<Option<CutFiles>>>,
+}
+
+/// The paths that a snapshot has as failed work has left them, and the stand-ins that it has aside.
+#[derive(Clone)]
+struct CutFiles {
+    paths: HashSet<String>,
+    stand_ins: BTreeMap<NameHash, FileVersion>,
 }
 
 /// A file in a snapshot.
@@ -57,12 +65,23 @@ impl StoredFiles {
     /// Returns the version of `path` in the last good snapshot, unless failed work has written it.
     pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
         let good = self.snapshots.iter().position(|(_, it)| it.is_complete);
-        let Some(good) = good else { return Ok(None) };
-        let Some(version) = self.version_at(&self.snapshots[good].0, path)? else {
-            return Ok(None);
-        };
+        good.map_or(Ok(None), |position| self.good_at(position, path))
+    }
 
-        Ok((!self.is_cut(good, path)?).then_some(version))
+    /// Returns the good version that the newest snapshot has of `path`, also if that is suspect.
+    pub fn newest_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
+        self.good_at(0, path)
+    }
+
+    fn good_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
+        let Some((snapshot, _)) = self.snapshots.get(position) else { return Ok(None) };
+        let version = self.version_at(snapshot, path)?;
+        if version.is_none() || !self.is_cut(position, path)? {
+            return Ok(version);
+        }
+
+        let cut = self.cut[position].get().and_then(Option::as_ref);
+        Ok(cut.and_then(|it| it.stand_ins.get(&NameHash::of(path)).copied()))
     }
 
     /// Returns whether the snapshot at `position`, from the newest, has `path` as failed work has
@@ -75,22 +94,18 @@ impl StoredFiles {
 
         let cut = &self.cut[position];
         if cut.get().is_none() {
-            let paths = match self.cut_files(snapshot, &aside) {
+            let files = match self.cut_files(snapshot, &aside) {
                 Err(error) if error.raw_os_error() == Some(libc::EIO) => None,
-                paths => paths?,
+                files => files?,
             };
-            cut.get_or_init(|| paths);
+            cut.get_or_init(|| files);
         }
 
-        let paths = cut.get().and_then(Option::as_ref);
-        Ok(paths.is_none_or(|it| it.contains(&*String::from_utf8_lossy(path))))
+        let cut = cut.get().and_then(Option::as_ref);
+        Ok(cut.is_none_or(|it| it.paths.contains(&*String::from_utf8_lossy(path))))
     }
 
-    fn cut_files(
-        &self,
-        snapshot: &Snapshot,
-        aside: &DirectoryId,
-    ) -> io::Result<Option<HashSet<String>>> {
+    fn cut_files(&self, snapshot: &Snapshot, aside: &DirectoryId) -> io::Result<Option<CutFiles>> {
         let listing = self.list(snapshot, Some(aside))?;
         let file = listing.iter().find(|it| it.name == REMARKS.as_bytes());
         let Some(file) = file else { return Ok(None) };
@@ -100,8 +115,9 @@ impl StoredFiles {
             BufReader::with_capacity(1 << 20, SourceReader { source: &*source, offset: 0 });
         let remarks: Vec<Remark> = serde_json::from_reader(reader)?;
 
+        let stand_ins = remarks.iter().filter_map(|it| it.stand_in).collect();
         let cut = remarks.into_iter().filter(|it| it.kind == RemarkKind::Failed);
-        Ok(Some(cut.map(|it| it.path).collect()))
+        Ok(Some(CutFiles { paths: cut.map(|it| it.path).collect(), stand_ins }))
     }
 
     /// Returns the newest snapshot's version of `path` if it has the time, owner and mode of
