@@ -1,6 +1,6 @@
 //! Works out which files a failure concerns, and gives them their stand-ins.
 
-use super::items::{FileItem, Item, Source, names_of, path_of, paths_of};
+use super::items::{FileItem, Item, Source, directories_above, names_of, path_of, paths_of};
 use super::state::Changes;
 use super::stored::StoredFiles;
 use super::verdict::Verdict;
@@ -147,10 +147,10 @@ impl Judge<'_, '_> {
         self.items[position].file.as_mut().expect("it is a file")
     }
 
-    /// Returns the stand-in that all names of a cut file share. If the last good snapshot has
-    /// different things at their paths, there is none, and each name gets what was at its own.
+    /// Returns the stand-in that all names of a cut file share. If their paths had different
+    /// versions, there is none, and each name gets that of its own.
     ///
-    /// | Last good snapshot | The failed work | Good snapshots after it |
+    /// | Before | The failed work | Good snapshots after it |
     /// |---|---|---|
     /// | `a` | `>a` | `a` is old. |
     /// | `a` | `>a; mv a b` | `b` is the old `a`. |
@@ -187,14 +187,8 @@ impl Judge<'_, '_> {
     /// Returns the last good version at the path of one `name` of the cut file with this `mark`.
     fn last_good(&self, name: usize, mark: &DataMark) -> io::Result<Option<FileVersion>> {
         let Item { depth, attributes, .. } = &self.items[name];
-        let path = path_of(self.items, name);
-        let stored = (self.stored)()?;
-
-        // A path that was first written while a failure was open is in no good snapshot.
-        let version = match stored.last_good(&path)? {
-            None => stored.newest_good(&path)?,
-            good => good,
-        };
+        let above = directories_above(self.items, name);
+        let version = (self.stored)()?.stand_in(&path_of(self.items, name), &above)?;
 
         // A user must not get another's file by putting a cut one at its path, in a directory
         // of the same name as the one that has protected it.

@@ -122,11 +122,18 @@ impl SpooledBackups {
 
 /// Returns the path of the item at `position`, from `backup` down.
 pub(super) fn path_of(items: &[Item<'_>], position: usize) -> Vec<u8> {
-    let lineage = std::iter::successors(Some(position), |it| items[*it].parent);
-    let mut names = Vec::from_iter(lineage.map(|it| items[it].name));
+    Vec::from_iter(lineage(items, position).map(|it| it.name)).join(&b'/')
+}
 
-    names.reverse();
-    names.join(&b'/')
+/// Returns the attributes of the directories above that item, from the top down.
+pub(super) fn directories_above(items: &[Item<'_>], position: usize) -> Vec<Attributes> {
+    let depth = items[position].depth as usize;
+    lineage(items, position).take(depth).map(|it| it.attributes).collect()
+}
+
+fn lineage<'a, 't>(items: &'a [Item<'t>], position: usize) -> impl Iterator<Item = &'a Item<'t>> {
+    let upward = std::iter::successors(Some(&items[position]), |it| Some(&items[it.parent?]));
+    Vec::from_iter(upward).into_iter().rev()
 }
 
 /// Returns the positions of all names of the file whose first name is at `position`.

@@ -64,13 +64,29 @@ impl StoredFiles {
 
     /// Returns the version of `path` in the last good snapshot, unless failed work has written it.
     pub fn last_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        let good = self.snapshots.iter().position(|(_, it)| it.is_complete);
-        good.map_or(Ok(None), |position| self.good_at(position, path))
+        self.last_complete().map_or(Ok(None), |position| self.good_at(position, path))
     }
 
-    /// Returns the good version that the newest snapshot has of `path`, also if that is suspect.
-    pub fn newest_good(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        self.good_at(0, path)
+    fn last_complete(&self) -> Option<usize> {
+        self.snapshots.iter().position(|(_, it)| it.is_complete)
+    }
+
+    /// Returns the version that stands in for a cut file at `path`. The newest snapshot comes first,
+    /// because good work goes on while a failure is open.
+    ///
+    /// Its directories may have been all that protected it. So it is only for its owner unless the
+    /// directories that are `above` the path now, from the top down, have the same rights.
+    pub fn stand_in(&self, path: &[u8], above: &[Attributes]) -> io::Result<Option<FileVersion>> {
+        for position in [0].into_iter().chain(self.last_complete()) {
+            let Some(version) = self.good_at(position, path)? else { continue };
+            let entries = self.entries_along(&self.snapshots[position].0, path)?;
+
+            let then = entries.iter().map(|it| (it.mode, it.uid, it.gid)).take(above.len());
+            let is_as_private = then.eq(above.iter().map(|it| (it.mode, it.uid, it.gid)));
+            let mode = if is_as_private { version.mode } else { version.mode & !0o077 };
+            return Ok(Some(FileVersion { mode, ..version }));
+        }
+        Ok(None)
     }
 
     fn good_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
@@ -188,21 +204,26 @@ impl StoredFiles {
     }
 
     fn at_path(&self, snapshot: &Snapshot, path: &[u8]) -> io::Result<Option<StoredFile>> {
-        let mut found = None::<SnapshotEntry>;
+        let file = self.entries_along(snapshot, path)?.pop().filter(|it| it.kind == Kind::File);
+        Ok(file.map(|entry| StoredFile { snapshot: snapshot.clone(), entry }))
+    }
+
+    /// Returns the entry of each name in `path`, or none if one is missing.
+    fn entries_along(&self, snapshot: &Snapshot, path: &[u8]) -> io::Result<Vec<SnapshotEntry>> {
+        let mut found = Vec::<SnapshotEntry>::new();
+
         for name in path.split(|byte| *byte == b'/') {
-            if found.as_ref().is_some_and(|it| it.kind != Kind::Directory) {
-                return Ok(None);
+            if found.last().is_some_and(|it| it.kind != Kind::Directory) {
+                return Ok(Vec::new());
             }
 
-            let listing = self.list(snapshot, found.as_ref().and_then(|it| it.pieces.first()))?;
+            let listing = self.list(snapshot, found.last().and_then(|it| it.pieces.first()))?;
             let Ok(at) = listing.binary_search_by(|it| it.name[..].cmp(name)) else {
-                return Ok(None);
+                return Ok(Vec::new());
             };
-            found = Some(listing[at].clone());
+            found.push(listing[at].clone());
         }
-
-        let file = found.filter(|it| it.kind == Kind::File);
-        Ok(file.map(|entry| StoredFile { snapshot: snapshot.clone(), entry }))
+        Ok(found)
     }
 
     /// A damaged directory counts as empty, or it would keep every new snapshot from being made.
