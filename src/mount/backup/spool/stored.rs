@@ -3,6 +3,7 @@
 
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{REMARKS, Remark, RemarkKind, known_blobs, stored_data};
+use crate::backup_api::shrinkage::has_shrunk;
 use crate::backup_api::snapshots::{
     self, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
@@ -71,22 +72,38 @@ impl StoredFiles {
         self.snapshots.iter().position(|(_, it)| it.is_complete)
     }
 
-    /// Returns the version that stands in for a cut file at `path`. The newest snapshot comes first,
-    /// because good work goes on while a failure is open.
-    ///
-    /// Its directories may have been all that protected it. So it is only for its owner unless the
-    /// directories that are `above` the path now, from the top down, have the same rights.
+    /// Returns the version that stands in for a cut file at `path`, which is below the directories
+    /// `above`. The newest snapshot comes first, because good work goes on while a failure is open.
+    /// But that snapshot may be suspect because this version has shrunk.
     pub fn stand_in(&self, path: &[u8], above: &[Attributes]) -> io::Result<Option<FileVersion>> {
-        for position in [0].into_iter().chain(self.last_complete()) {
-            let Some(version) = self.good_at(position, path)? else { continue };
-            let entries = self.entries_along(&self.snapshots[position].0, path)?;
+        let newest = self.protected_at(0, path, above)?;
+        let good = self.last_complete().map(|it| self.protected_at(it, path, above));
 
-            let then = entries.iter().map(|it| (it.mode, it.uid, it.gid)).take(above.len());
-            let is_as_private = then.eq(above.iter().map(|it| (it.mode, it.uid, it.gid)));
-            let mode = if is_as_private { version.mode } else { version.mode & !0o077 };
-            return Ok(Some(FileVersion { mode, ..version }));
-        }
-        Ok(None)
+        Ok(match (newest, good.transpose()?.flatten()) {
+            (Some(newest), Some(good)) if has_shrunk(good.data.size, newest.data.size) => {
+                Some(good)
+            }
+            (newest, good) => newest.or(good),
+        })
+    }
+
+    /// Like [`Self::good_at`], but the version is for its owner alone if a directory has kept users
+    /// away from it, and the one that is `above` the path now has other rights.
+    fn protected_at(
+        &self,
+        position: usize,
+        path: &[u8],
+        above: &[Attributes],
+    ) -> io::Result<Option<FileVersion>> {
+        let Some(version) = self.good_at(position, path)? else { return Ok(None) };
+        let entries = self.entries_along(&self.snapshots[position].0, path)?;
+
+        let is_exposed = entries.iter().zip(above).any(|(then, now)| {
+            let was_closed = then.mode & 0o011 != 0o011;
+            was_closed && (then.mode, then.uid, then.gid) != (now.mode, now.uid, now.gid)
+        });
+        let mode = if is_exposed { version.mode & !0o077 } else { version.mode };
+        Ok(Some(FileVersion { mode, ..version }))
     }
 
     fn good_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {

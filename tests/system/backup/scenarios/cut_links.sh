@@ -1,7 +1,7 @@
 # Each hard link to a file of failed work shows the last good version of its own path, however the
 # names sort. The name $LINK is the link.
 . "$here/../backup/scenarios/stored_scripts.sh"
-directories dated in_place private joined linked moved opened replaced suspect retried abandoned
+directories dated in_place private joined linked moved opened replaced suspect shrunk retried abandoned
 flag=--add
 
 # Runs the good script $2 and the failing script $3 on node $1, and then another good one.
@@ -71,10 +71,11 @@ has_states opened 'complete suspect complete complete'
 gives opened db:old $LINK:cut
 
 # A stand-in keeps its mode only below directories like those that have protected it.
-play replaced 'mkdir -m 700 db same; echo secret | tee db/f >same/f' 'echo cut | tee tmp >same/f'
+play replaced 'mkdir -m 700 db same; mkdir open; echo secret | tee {db,open}/f >same/f' \
+    'chmod 700 open; echo cut | tee tmp open/f >same/f'
 store replaced 'mv db kept; mkdir db; chown 1001 db; mv tmp db/f' 2>/dev/null
-gives replaced db/f:secret kept/f:secret same/f:secret
-equal "$(stat -c '%a %u' back/{db,same}/f | xargs)" '600 0 644 0'
+gives replaced db/f:secret kept/f:secret open/f:secret same/f:secret
+equal "$(stat -c '%a %u' back/{db,open,same}/f | xargs)" '600 0 644 0 644 0'
 
 # The good versions are only in a suspect snapshot, which more of those and a prune follow.
 echo "stream keep='last 1'" >$nodes/suspect/strategy
@@ -87,6 +88,16 @@ for _ in {1..9}; do never store suspect false 2>/dev/null; done
 backup prune suspect >/dev/null
 store suspect 'echo 1 >other' 2>/dev/null
 gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:two
+
+# A version that the check of the size has refused is no good one.
+echo "stream keep='last 5'" >$nodes/shrunk/strategy
+store shrunk 'head -c 1M /dev/zero >db' 2>/dev/null
+by_itself shrunk ': >db'
+never store shrunk 'echo cut >db; exit 1' 2>/dev/null
+store shrunk 'head -c 1M /dev/zero >other' 2>/dev/null
+restore shrunk
+has_states shrunk 'complete suspect suspect complete'
+cmp back/db back/other
 
 # A retry ends the failure, although its link has another name.
 by_itself retried 'echo old >db'
