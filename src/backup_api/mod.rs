@@ -7,7 +7,6 @@ pub mod delivered_files;
 pub mod directory;
 pub(crate) mod dumps;
 pub(crate) mod readers;
-pub(crate) mod shrinkage;
 pub mod snapshots;
 pub mod streams;
 pub(crate) mod tar_header;

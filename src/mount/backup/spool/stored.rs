@@ -3,7 +3,6 @@
 
 use crate::backup_api::delivered_files::NameHash;
 use crate::backup_api::directory::{REMARKS, Remark, RemarkKind, known_blobs, stored_data};
-use crate::backup_api::shrinkage::has_shrunk;
 use crate::backup_api::snapshots::{
     self, DirectoryId, Listing, Snapshot, SnapshotEntry, SnapshotStore, SnapshotSummary,
 };
@@ -73,18 +72,15 @@ impl StoredFiles {
     }
 
     /// Returns the version that stands in for a cut file at `path`, which is below the directories
-    /// `above`. The newest snapshot comes first, because good work goes on while a failure is open.
-    /// But that snapshot may be suspect because this version has shrunk.
+    /// `above`. Suspect snapshots since the last good one count too, because good work goes on while
+    /// a failure is open.
     pub fn stand_in(&self, path: &[u8], above: &[Attributes]) -> io::Result<Option<FileVersion>> {
-        let newest = self.protected_at(0, path, above)?;
-        let good = self.last_complete().map(|it| self.protected_at(it, path, above));
-
-        Ok(match (newest, good.transpose()?.flatten()) {
-            (Some(newest), Some(good)) if has_shrunk(good.data.size, newest.data.size) => {
-                Some(good)
+        for position in 0..=self.last_complete().unwrap_or(SEARCHED_MAX) {
+            if let found @ Some(_) = self.protected_at(position, path, above)? {
+                return Ok(found);
             }
-            (newest, good) => newest.or(good),
-        })
+        }
+        Ok(None)
     }
 
     /// Like [`Self::good_at`], but the version is for its owner alone if a directory has kept users
@@ -100,17 +96,20 @@ impl StoredFiles {
 
         let is_exposed = entries.iter().zip(above).any(|(then, now)| {
             let was_closed = then.mode & 0o011 != 0o011;
-            was_closed && (then.mode, then.uid, then.gid) != (now.mode, now.uid, now.gid)
+            was_closed
+                && (then.mode & 0o777, then.uid, then.gid) != (now.mode & 0o777, now.uid, now.gid)
         });
         let mode = if is_exposed { version.mode & !0o077 } else { version.mode };
         Ok(Some(FileVersion { mode, ..version }))
     }
 
+    /// Returns the good version that one snapshot has of `path`: the one that it shows, unless a
+    /// data-loss check has refused the snapshot, or the stand-in that it keeps aside.
     fn good_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        let Some((snapshot, _)) = self.snapshots.get(position) else { return Ok(None) };
+        let Some((snapshot, summary)) = self.snapshots.get(position) else { return Ok(None) };
         let version = self.version_at(snapshot, path)?;
         if version.is_none() || !self.is_cut(position, path)? {
-            return Ok(version);
+            return Ok(version.filter(|_| !summary.is_refused));
         }
 
         let cut = self.cut[position].get().and_then(Option::as_ref);

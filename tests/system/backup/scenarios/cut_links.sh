@@ -79,7 +79,7 @@ equal "$(stat -c '%a %u' back/{db,open,same}/f | xargs)" '600 0 644 0 644 0'
 
 # The good versions are only in a suspect snapshot, which more of those and a prune follow.
 echo "stream keep='last 1'" >$nodes/suspect/strategy
-store suspect 'echo 1 >other; echo older | tee db >plain' 2>/dev/null
+store suspect 'echo 1 >other; echo older >db; seq 3000 >plain; printf %9999s >large' 2>/dev/null
 never store suspect 'echo cut >tmp; exit 1' 2>/dev/null
 by_itself suspect "rm tmp; echo one >db; ln db $LINK; echo two | tee dump >plain"
 has_states suspect 'complete suspect suspect'
@@ -87,17 +87,19 @@ never store suspect "echo cut | tee db plain >dump; ln dump $LINK.2; exit 1" 2>/
 for _ in {1..9}; do never store suspect false 2>/dev/null; done
 backup prune suspect >/dev/null
 store suspect 'echo 1 >other' 2>/dev/null
-gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:two
+gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:two large:
 
 # A version that the check of the size has refused is no good one.
 echo "stream keep='last 5'" >$nodes/shrunk/strategy
-store shrunk 'head -c 1M /dev/zero >db' 2>/dev/null
-by_itself shrunk ': >db'
-never store shrunk 'echo cut >db; exit 1' 2>/dev/null
+store shrunk 'head -c 1M /dev/zero >db; echo old >roles' 2>/dev/null
+never store shrunk 'echo cut >tmp; exit 1' 2>/dev/null
+by_itself shrunk ': >db >roles'
+never store shrunk 'echo cut | tee roles >db; exit 1' 2>/dev/null
 store shrunk 'head -c 1M /dev/zero >other' 2>/dev/null
 restore shrunk
-has_states shrunk 'complete suspect suspect complete'
+has_states shrunk 'complete suspect suspect suspect complete'
 cmp back/db back/other
+holds back/roles old
 
 # A retry ends the failure, although its link has another name.
 by_itself retried 'echo old >db'
