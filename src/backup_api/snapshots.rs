@@ -110,8 +110,6 @@ pub struct SnapshotSummary {
     pub aside: Option<DirectoryId>,
     /// Whether it would name the files of failed work there. One that 0.1.9 has made does not.
     pub names_cut_files: bool,
-    /// Whether it is of that directory, and a data-loss check has refused it without an `accept`.
-    pub is_refused: bool,
 }
 
 /// The content hash of a directory in a repository. Identical directories share it across

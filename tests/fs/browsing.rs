@@ -313,7 +313,6 @@ impl SnapshotStore for SlowStore {
             is_directory: false,
             aside: None,
             names_cut_files: false,
-            is_refused: false,
         })
     }
 

@@ -159,7 +159,6 @@ impl Earlier<'_> {
             command: work.command,
             lacks_flag: work.lacks_flag,
             has_emptied: work.has_emptied,
-            is_refused: false,
             failures,
             last_written: last_good.map(|it| it.last_written().to_owned()),
             aside: None,

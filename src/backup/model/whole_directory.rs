@@ -27,9 +27,6 @@ pub(crate) struct WholeDirectory {
     /// See [`Work::has_emptied`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_emptied: bool,
-    /// Whether a data-loss check has refused it. The `reason` does not say so beside a failure.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_refused: bool,
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<OpenFailure>,

@@ -276,8 +276,6 @@ pub(crate) fn describe(manifest: &[u8]) -> Option<SnapshotSummary> {
         is_directory: manifest.directory,
         aside: manifest.whole_directory.as_ref().and_then(|it| it.aside).map(|FileId(id)| id),
         names_cut_files: manifest.whole_directory.is_some(),
-        is_refused: !manifest.is_whole()
-            && manifest.whole_directory.as_ref().is_some_and(|it| it.is_refused),
     })
 }
 

@@ -72,10 +72,10 @@ impl StoredFiles {
     }
 
     /// Returns the version that stands in for a cut file at `path`, which is below the directories
-    /// `above`. Suspect snapshots since the last good one count too, because good work goes on while
-    /// a failure is open.
+    /// `above`. A suspect snapshot may have a bad version that is not known as cut. So the newest
+    /// counts only for a path that no good one has, as when it was new during a failure.
     pub fn stand_in(&self, path: &[u8], above: &[Attributes]) -> io::Result<Option<FileVersion>> {
-        for position in 0..=self.last_complete().unwrap_or(SEARCHED_MAX) {
+        for position in self.last_complete().into_iter().chain([0]) {
             if let found @ Some(_) = self.protected_at(position, path, above)? {
                 return Ok(found);
             }
@@ -103,13 +103,13 @@ impl StoredFiles {
         Ok(Some(FileVersion { mode, ..version }))
     }
 
-    /// Returns the good version that one snapshot has of `path`: the one that it shows, unless a
-    /// data-loss check has refused the snapshot, or the stand-in that it keeps aside.
+    /// Returns the good version that one snapshot has of `path`: the one that it shows, or the
+    /// stand-in that it keeps aside.
     fn good_at(&self, position: usize, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        let Some((snapshot, summary)) = self.snapshots.get(position) else { return Ok(None) };
+        let Some((snapshot, _)) = self.snapshots.get(position) else { return Ok(None) };
         let version = self.version_at(snapshot, path)?;
         if version.is_none() || !self.is_cut(position, path)? {
-            return Ok(version.filter(|_| !summary.is_refused));
+            return Ok(version);
         }
 
         let cut = self.cut[position].get().and_then(Option::as_ref);

@@ -79,7 +79,7 @@ equal "$(stat -c '%a %u' back/{db,open,same}/f | xargs)" '600 0 644 0 644 0'
 
 # The good versions are only in a suspect snapshot, which more of those and a prune follow.
 echo "stream keep='last 1'" >$nodes/suspect/strategy
-store suspect 'echo 1 >other; echo older >db; seq 3000 >plain; printf %9999s >large' 2>/dev/null
+store suspect 'echo 1 >other; echo older >plain' 2>/dev/null
 never store suspect 'echo cut >tmp; exit 1' 2>/dev/null
 by_itself suspect "rm tmp; echo one >db; ln db $LINK; echo two | tee dump >plain"
 has_states suspect 'complete suspect suspect'
@@ -87,7 +87,16 @@ never store suspect "echo cut | tee db plain >dump; ln dump $LINK.2; exit 1" 2>/
 for _ in {1..9}; do never store suspect false 2>/dev/null; done
 backup prune suspect >/dev/null
 store suspect 'echo 1 >other' 2>/dev/null
-gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:two large:
+gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:older
+
+# The newer version is no stand-in, but no prune takes it, however often the job fails again.
+never store suspect 'echo cut >plain; exit 1' 2>/dev/null
+by_itself suspect 'echo 1 >other'
+never store suspect 'echo cut >plain; exit 1' 2>/dev/null
+backup prune suspect >/dev/null
+newer=$(grep -lx two $nodes/suspect/snapshots/2*/files/plain)
+id=${newer%/files/*}
+equal "$(grep 'last before a failure' $nodes/suspect/prune | grep -o '^stays = [^:]*' | tail -c 9)" ${id##*-}
 
 # A version that the check of the size has refused is no good one.
 echo "stream keep='last 5'" >$nodes/shrunk/strategy
