@@ -89,15 +89,6 @@ backup prune suspect >/dev/null
 store suspect 'echo 1 >other' 2>/dev/null
 gives suspect db:one $LINK:one dump:two $LINK.2:cut plain:older
 
-# The newer version is no stand-in, but no prune takes it, however often the job fails again.
-never store suspect 'echo cut >plain; exit 1' 2>/dev/null
-by_itself suspect 'echo 1 >other'
-never store suspect 'echo cut >plain; exit 1' 2>/dev/null
-backup prune suspect >/dev/null
-newer=$(grep -lx two $nodes/suspect/snapshots/2*/files/plain)
-id=${newer%/files/*}
-equal "$(grep 'last before a failure' $nodes/suspect/prune | grep -o '^stays = [^:]*' | tail -c 9)" ${id##*-}
-
 # A version that the check of the size has refused is no good one.
 echo "stream keep='last 5'" >$nodes/shrunk/strategy
 store shrunk 'head -c 1M /dev/zero >db; echo old >roles' 2>/dev/null

@@ -1,6 +1,6 @@
 # No prune takes good files that share a snapshot, a name or a run with failed work.
 . "$here/../backup/scenarios/nights.sh"
-directories 'daily 2' forgotten beside renamed moved emptied
+directories 'daily 2' forgotten beside renamed moved emptied newer
 # Each takes the command of its first dump.
 rename() { cron renamed "$1 >db.tmp; pause; mv db.tmp db"; }
 move() { cron moved "mkdir new; $1 >new/db; pause; rm -rf cur; mv new cur"; }
@@ -18,6 +18,7 @@ cron forgotten 'dump 40 >old'
 rename 'dump 40'
 move 'dump 40'
 replace 'dump 40'
+cron newer 'dump 40 >www'
 
 set_clock 2 2
 for name in forgotten beside; do
@@ -28,10 +29,14 @@ done
 forgotten=$(ls $nodes/beside/snapshots | grep ^2 | sed -n 2p)
 backup run beside >/dev/null
 
+# The second version of `www` is only in a suspect snapshot when its job begins to fail.
+for script in 'broken >db' 'dump 40 >www' 'broken >www'; do cron newer "$script"; done
+
 for n in 2 3 4; do
     set_clock $n 3
     rename broken
     move broken
+    cron newer "broken >dump$n"
     never replace broken
 
     # Twelve hours later, another change could make what is left the day's good snapshot.
@@ -41,7 +46,8 @@ for n in 2 3 4; do
     cron renamed 'dump 4 >other' moved 'dump 4 >other'
     soon not prints $before newest emptied
 done
-prune 4 forgotten beside renamed moved emptied
+prune 4 forgotten beside renamed moved emptied newer
+prune 5 newer
 catch_up
 never prints 'health = failed' backup status forgotten --verbose
 RELEASE=shifted relaunch
@@ -51,3 +57,5 @@ cmp disk/beside/sound $nodes/beside/snapshots/$forgotten/files/sound
 equal "$(restored renamed)" 'db=1 other=4'
 equal "$(restored moved)" 'cur/db=1 other=4'
 equal "$(restored emptied)" 'crm=1 shop=1'
+head -qn 1 $nodes/newer/snapshots/2*/files/www >versions
+grep -qx 2 versions
