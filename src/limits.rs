@@ -233,8 +233,6 @@ pub(crate) const DIRECTORY_LISTING_BYTES_MAX: usize = 512 << 20;
 /// each. The oldest failure gives way.
 pub(crate) const OPEN_FAILURES_MAX: usize = 8;
 pub(crate) const FAILED_NAMES_MAX: usize = 64;
-/// The most snapshots that stay for their newer versions of cut files. The oldest gives way.
-pub(crate) const NEWER_VERSIONS_MAX: usize = 16;
 /// The most files of a `backup` directory that release 0.1.9 lists in a manifest.
 pub(crate) const DELIVERY_NAMES_MAX: usize = 256;
 /// That list is within this many bytes from the start of the archive.

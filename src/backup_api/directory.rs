@@ -88,8 +88,6 @@ pub struct Work {
     /// The names that were written without a failure.
     pub written: Vec<NameHash>,
     pub failures: Vec<NewFailure>,
-    /// The newly cut paths whose stand-ins are not their versions in the last snapshot.
-    pub passed_over: Vec<NameHash>,
     /// Why the snapshot is suspect, whatever has happened before.
     pub flaw: Option<String>,
     /// The command line, under `keepfs backup store`.

@@ -10,9 +10,7 @@ use crate::backup::error::error_text;
 use crate::backup::metrics::Metrics;
 use crate::backup::model::manifest::{Manifest, Missed};
 use crate::backup::model::stored_text::CLUSTER_KEY;
-use crate::backup::model::whole_directory::{
-    NameSum, WholeDirectory, newer_versions, open_failures,
-};
+use crate::backup::model::whole_directory::{NameSum, WholeDirectory, open_failures};
 use crate::backup::strategy::StorageOptions;
 use crate::backup_api::directory::{DirectoryListing, Work};
 use crate::backup_api::streams::{DirectoryOutcome, StoredStream};
@@ -144,18 +142,12 @@ impl Earlier<'_> {
     fn facts(
         &self,
         catalog: &dyn Catalog,
-        DirectoryListing { entries, work, remarks, .. }: &DirectoryListing,
+        DirectoryListing { entries, work, .. }: &DirectoryListing,
         new: &Manifest,
         now: Timestamp,
     ) -> WholeDirectory {
         let open = self.previous.map(|it| directories::open_failures(catalog, it));
         let failures = open_failures(open.unwrap_or_default(), work, &new.name(), now.as_second());
-
-        let has_cut_files = !remarks.is_empty();
-        let newer = self.previous.filter(|_| has_cut_files).and_then(|previous| {
-            let recorded = previous.whole_directory.as_ref()?.newer_versions.clone();
-            Some(newer_versions(recorded, work, &previous.name()))
-        });
 
         let last_good = self.last_good.filter(|_| !work.counts_as_backup());
         let has_no_more_names = |it: &&Manifest| {
@@ -167,8 +159,8 @@ impl Earlier<'_> {
             command: work.command,
             lacks_flag: work.lacks_flag,
             has_emptied: work.has_emptied,
+            has_good_work: !work.written.is_empty(),
             failures,
-            newer_versions: newer.unwrap_or_default(),
             last_written: last_good.map(|it| it.last_written().to_owned()),
             aside: None,
             names: NameSum::of(entries),

@@ -4,7 +4,7 @@
 use crate::backup::file_id::FileId;
 use crate::backup_api::delivered_files::{CommandHash, NameHash};
 use crate::backup_api::directory::{Ending, ListedEntry, Work};
-use crate::limits::{FAILED_NAMES_MAX, NEWER_VERSIONS_MAX, OPEN_FAILURES_MAX};
+use crate::limits::{FAILED_NAMES_MAX, OPEN_FAILURES_MAX};
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -27,12 +27,12 @@ pub(crate) struct WholeDirectory {
     /// See [`Work::has_emptied`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_emptied: bool,
+    /// Whether work that has not failed has written a file since the snapshot before.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_good_work: bool,
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<OpenFailure>,
-    /// The earlier snapshots that no prune may take, oldest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub newer_versions: Vec<NewerVersions>,
     /// If this snapshot does not count for `alarm`, the end of the last good one that does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_written: Option<String>,
@@ -58,15 +58,6 @@ pub(crate) struct OpenFailure {
     /// The names of each of its files that has not been written again, up to [`FAILED_NAMES_MAX`]
     /// in all. A write to any name of a file counts, so that a link does not prolong a failure.
     pub files: Vec<BTreeSet<NameHash>>,
-}
-
-/// A snapshot that has newer versions of cut files than their stand-ins. It is suspect, so they may
-/// be good or bad.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NewerVersions {
-    pub snapshot: String,
-    /// Up to [`FAILED_NAMES_MAX`] of their paths that have not been written again.
-    pub names: BTreeSet<NameHash>,
 }
 
 /// The sum of the hashes of all paths whose inode numbers are at most `last_inode`.
@@ -136,28 +127,6 @@ pub(crate) fn open_failures(
     let is_only_tidied = |it: &OpenFailure| it.command.is_some() && !work.counts_as_backup();
     open.retain(|it| now - it.at < FAILURE_LASTS.as_secs() || is_only_tidied(it));
     open.split_off(open.len().saturating_sub(OPEN_FAILURES_MAX))
-}
-
-/// Returns the snapshots with newer versions after `work`, given those that the snapshot `previous`
-/// has `recorded`. Each stays until its files are written again.
-pub(crate) fn newer_versions(
-    mut recorded: Vec<NewerVersions>,
-    work: &Work,
-    previous: &str,
-) -> Vec<NewerVersions> {
-    if !recorded.is_empty() {
-        let written = BTreeSet::from_iter(work.written.iter().copied());
-        recorded.retain_mut(|kept| {
-            kept.names.retain(|name| !written.contains(name));
-            !kept.names.is_empty()
-        });
-    }
-
-    if !work.passed_over.is_empty() {
-        let names = work.passed_over.iter().copied().take(FAILED_NAMES_MAX).collect();
-        recorded.push(NewerVersions { snapshot: previous.to_owned(), names });
-    }
-    recorded.split_off(recorded.len().saturating_sub(NEWER_VERSIONS_MAX))
 }
 
 /// Returns the `files` that a manifest has room for. Their order does not matter.
@@ -262,28 +231,6 @@ mod tests {
             }
 
             assert_eq!((!open.is_empty(), flaw.is_some()), (is_open, is_suspect), "{situation}");
-        }
-    }
-
-    #[test]
-    fn a_newer_version_stays_until_its_file_is_written_again() {
-        // Here `!NAME` is a cut file whose stand-in is older than its last version.
-        for (situation, history, expected) in [
-            ("it is cut", "1 !a", "1"),
-            ("other files come and fail", "1 !a; 2 b; 3 fails; 99 b", "1"),
-            ("it comes again", "1 !a; 2 a", ""),
-            ("only one of two comes", "1 !a !b; 2 a", "1"),
-            ("another job fails now and then", "1 !a; 2 !b; 3 b; 4 !b", "1 4"),
-        ] {
-            let mut recorded = Vec::new();
-            for (now, mut work) in history.split("; ").map(work) {
-                work.passed_over =
-                    work.failures.drain(..).flat_map(|it| it.files).flatten().collect();
-                recorded = newer_versions(recorded, &work, &(now / 3600).to_string());
-            }
-
-            let snapshots = Vec::from_iter(recorded.into_iter().map(|it| it.snapshot));
-            assert_eq!(snapshots.join(" "), expected, "{situation}");
         }
     }
 

@@ -140,24 +140,6 @@ impl Judge<'_, '_> {
         let stand_in = if has_failed { self.find_stand_ins(position, &mark)? } else { None };
 
         self.file_at(position).mark = DataMark { has_failed, stand_in, ..mark };
-        if has_failed && !mark.has_failed {
-            self.note_passed_over(position, stand_in)?;
-        }
-        Ok(())
-    }
-
-    /// Has the newest snapshot kept if it has another version at one of the file's paths than the
-    /// stand-in. `shared` is that of all its names.
-    fn note_passed_over(&mut self, position: usize, shared: Option<FileVersion>) -> io::Result<()> {
-        for name in names_of(self.items, position) {
-            let path = path_of(self.items, name);
-            let chosen = self.items[name].stand_in.as_deref().copied().or(shared);
-            let newest = (self.stored)()?.newest_uncut(&path)?;
-
-            if newest.is_some_and(|it| Some(it.data) != chosen.map(|it| it.data)) {
-                self.work.passed_over.push(NameHash::of(&path));
-            }
-        }
         Ok(())
     }
 

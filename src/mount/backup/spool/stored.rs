@@ -67,11 +67,6 @@ impl StoredFiles {
         self.last_complete().map_or(Ok(None), |position| self.good_at(position, path))
     }
 
-    /// Like [`Self::last_good`], for the newest snapshot, which may be suspect.
-    pub fn newest_uncut(&self, path: &[u8]) -> io::Result<Option<FileVersion>> {
-        self.good_at(0, path)
-    }
-
     fn last_complete(&self) -> Option<usize> {
         self.snapshots.iter().position(|(_, it)| it.is_complete)
     }

@@ -30,7 +30,7 @@ forgotten=$(ls $nodes/beside/snapshots | grep ^2 | sed -n 2p)
 backup run beside >/dev/null
 
 # The second version of `www` is only in a suspect snapshot when its job begins to fail.
-for script in 'broken >db' 'dump 40 >www' 'broken >www'; do cron newer "$script"; done
+for script in 'broken >db' 'dump 40 >www' 'rm www' 'broken >www'; do cron newer "$script"; done
 
 for n in 2 3 4; do
     set_clock $n 3
@@ -59,3 +59,9 @@ equal "$(restored moved)" 'cur/db=1 other=4'
 equal "$(restored emptied)" 'crm=1 shop=1'
 head -qn 1 $nodes/newer/snapshots/2*/files/www >versions
 grep -qx 2 versions
+equal "$(grep -c 'good work during a failure' $nodes/newer/prune)" 1
+
+# It goes with the files of failed work.
+cron newer 'rm db dump?; dump 40 >www'
+backup prune newer >/dev/null
+never grep -q 'good work during a failure' $nodes/newer/prune
