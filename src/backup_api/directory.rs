@@ -62,8 +62,8 @@ pub struct Remark {
     /// From `backup` down.
     pub path: String,
     pub kind: RemarkKind,
-    /// The stand-in that a suspect snapshot keeps aside, so that the next finds it by its path. That
-    /// is hashed, because `path` may have lost bytes that are not UTF-8.
+    /// The stand-in that a suspect snapshot keeps aside, so that the next finds it by its path.
+    /// That is hashed, because `path` may have lost bytes that are not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stand_in: Option<(NameHash, FileVersion)>,
 }
