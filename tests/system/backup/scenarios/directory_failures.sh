@@ -79,7 +79,8 @@ for n in 3 4; do
 done
 
 : the file of the failed work can still be read, although its own snapshot is pruned
-never prints suspect states weekdays
+# The only suspect one that stays is that of the good work at 13:00.
+equal "$(backup list weekdays --json | jq -r '.[] | select(.state == "suspect").snapshot[11:13]')" 13
 cat $nodes/weekdays/backup/monday >/dev/null
 
 : a good version ends the stand-in
